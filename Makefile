@@ -174,9 +174,9 @@ mutants: ## run the mutation tests: each injected bug must make a test fail
 crash: powercuts blackouts kills ## check that no acknowledged write is lost after power loss or kill -9
 
 powercuts: ## repeatedly simulate power loss on an in-memory disk
-	go test -count=1 -timeout 50m -run 'TestPowerCutLeavesASyncedPrefix|TestLogEqualsItsModel|TestCompactionShowsTheFinalState' ./storage/commitlog -rapid.checks=2000
+	go test -count=1 -timeout 50m -run 'TestPowerLossLeavesASyncedPrefix|TestLogEqualsItsModel|TestCompactionShowsTheFinalState' ./storage/commitlog -rapid.checks=2000
 	go test -count=1 -timeout 50m -run TestJournalSurvivesACrashAtEveryOperation/power ./storage -args -slow-logs=1000
-	go test -count=1 -timeout 50m -run TestSlowPartitionsSurvivePowerCuts ./test/sim -args -slow-partitions=1000
+	go test -count=1 -timeout 50m -run TestSlowPartitionsSurvivePowerLoss ./test/sim -args -slow-partitions=1000
 
 # The brokers' logs of the last run stay in build/blackouts.
 blackouts: build ## cut the power of one and three brokers CUTS times, and during an upgrade; FIRST=n selects other seeds; requires root

@@ -59,21 +59,21 @@ func TestEmbeddedBroker(t *testing.T) {
 	})
 }
 
-func TestNewRefusesBadSettings(t *testing.T) {
+func TestNewRejectsInvalidSettings(t *testing.T) {
 	_, err := karst.New(karst.Config{Settings: map[string]string{"log.retention.ms": "soon"}})
 	if err == nil || !strings.Contains(err.Error(), "log.retention.ms") {
 		t.Errorf("a bad setting: %v", err)
 	}
 }
 
-func TestStartOnlyOnce(t *testing.T) {
+func TestSecondStartFails(t *testing.T) {
 	b := start(t, karst.Config{InMemory: true, Listen: "127.0.0.1:0"})
 	if err := b.Start(t.Context()); err == nil {
 		t.Error("the second start succeeded")
 	}
 }
 
-func TestStartSaysWhyItFails(t *testing.T) {
+func TestStartReturnsTheCauseOfAFailure(t *testing.T) {
 	first := start(t, karst.Config{InMemory: true, Listen: "127.0.0.1:0"})
 	second, err := karst.New(karst.Config{InMemory: true, Listen: first.Addr()})
 	if err != nil {

@@ -50,7 +50,7 @@ func (r *txnFixture) prepare(commit bool, epoch int16) {
 
 func (r *txnFixture) complete() { r.apply(metadata.CompleteTxn{ID: "x", Revision: r.revision()}) }
 
-func TestWindowIsDisturbedByEachEndOfATransaction(t *testing.T) {
+func TestNoTxnEndedBetweenDetectsEachTransactionEnd(t *testing.T) {
 	r := newTxnFixture(t)
 	for _, c := range []struct {
 		name     string
@@ -70,7 +70,7 @@ func TestWindowIsDisturbedByEachEndOfATransaction(t *testing.T) {
 	}
 }
 
-func TestCutIsAtTheHighWatermarkUnlessThatMayHideSomething(t *testing.T) {
+func TestBackupEndsAtHighWatermarkUnlessItMayLag(t *testing.T) {
 	for at, want := range map[LogPosition]int64{
 		{HighWatermark: 5, End: 9}: 5, {HighWatermark: 5, End: 9, HighWatermarkMayLag: true}: 9, {HighWatermark: 5, End: 9, HasTxnOutcome: true}: 9,
 	} {
@@ -80,7 +80,7 @@ func TestCutIsAtTheHighWatermarkUnlessThatMayHideSomething(t *testing.T) {
 	}
 }
 
-func TestRestoreCommitsOnlyWhatIsPreparedToCommit(t *testing.T) {
+func TestRestoreCommitsOnlyPreparedCommits(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		end   func(*txnFixture)
@@ -107,7 +107,7 @@ func TestRestoreCommitsOnlyWhatIsPreparedToCommit(t *testing.T) {
 	}
 }
 
-func TestReportLagsUnlessItsPointerEndsAtTheCut(t *testing.T) {
+func TestRangeIsLaggingUnlessArchiveReachesBackupEnd(t *testing.T) {
 	im := newTxnFixture(t).im
 	pointer := func(start, end int64) metadata.ArchivePointer {
 		return metadata.ArchivePointer{Start: start, End: end, Committed: metadata.Stamp{Generation: 1}}
@@ -136,7 +136,7 @@ func TestReportLagsUnlessItsPointerEndsAtTheCut(t *testing.T) {
 	}
 }
 
-func TestChoosePoint(t *testing.T) {
+func TestChooseBackup(t *testing.T) {
 	head := func(index uint64, millis int64, partial bool) BackupHeader {
 		name := metadata.ObjectName{Generation: 1, Index: index}
 		return BackupHeader{Name: name, TimeMillis: millis, Partial: partial}

@@ -94,9 +94,9 @@ func (s samples) decode(kind string, p []byte) (err error) {
 	return err
 }
 
-// TestFormatsStay compares the formats with a golden file, whose bytes later releases must be able
+// TestObjectFormatsMatchGoldenFile compares the formats with a golden file, whose bytes later releases must be able
 // to read. KARST_REWRITE=1 writes the file.
-func TestFormatsStay(t *testing.T) {
+func TestObjectFormatsMatchGoldenFile(t *testing.T) {
 	s := newSamples(t)
 	var got strings.Builder
 	for _, kind := range slices.Sorted(maps.Keys(s.objects)) {
@@ -113,7 +113,7 @@ func TestFormatsStay(t *testing.T) {
 	}
 }
 
-func TestObjectsReadAsWritten(t *testing.T) {
+func TestObjectsRoundTrip(t *testing.T) {
 	s := newSamples(t)
 	catalog, err := DecodeCatalog(s.id, s.name, s.objects["catalog"])
 	if d := cmp.Diff(s.catalog, catalog); d != "" || err != nil {
@@ -139,7 +139,7 @@ func TestObjectsReadAsWritten(t *testing.T) {
 	}
 }
 
-func TestPieceIsReadByBlocks(t *testing.T) {
+func TestDataObjectIsVerifiedByBlock(t *testing.T) {
 	s := newSamples(t)
 	x, err := DecodeIndex(s.id, s.obj, s.objects["index"])
 	if err != nil || len(x.Blocks) != 2 || len(x.Aborted) != 2 || x.Aborted[1].Last != 20 {
@@ -169,7 +169,7 @@ func TestPieceIsReadByBlocks(t *testing.T) {
 	}
 }
 
-func TestUnsoundBatchesAreNotArchived(t *testing.T) {
+func TestInvalidBatchesAreNotArchived(t *testing.T) {
 	flipped := sampleBatch(12, 13, 0)
 	flipped[30] ^= 1
 	for name, b := range map[string]batch.Batch{
@@ -182,7 +182,7 @@ func TestUnsoundBatchesAreNotArchived(t *testing.T) {
 	}
 }
 
-func TestCatalogFindsPieces(t *testing.T) {
+func TestCatalogFindsDataObjects(t *testing.T) {
 	c := &Catalog{End: 50, DataObjects: []DataObject{
 		{Start: 0, End: 10, MaxMillis: 500, AbortedFrom: 2},
 		{Start: 10, End: 20, MaxMillis: 100, AbortedFrom: -1},
@@ -203,7 +203,7 @@ func TestCatalogFindsPieces(t *testing.T) {
 	}
 }
 
-func TestUnreadableCatalogIsNotWritten(t *testing.T) {
+func TestInvalidCatalogIsNotEncoded(t *testing.T) {
 	for name, change := range map[string]func(*Catalog){
 		"overlap":         func(c *Catalog) { c.DataObjects[0].End = 11 },
 		"below the start": func(c *Catalog) { c.Start = 9 },
@@ -224,7 +224,7 @@ func withValidChecksum(frame []byte) []byte {
 }
 
 // A changed, shortened, misplaced or newer object is refused and named.
-func TestDamageIsNamed(t *testing.T) {
+func TestCorruptObjectIsRejectedWithItsKey(t *testing.T) {
 	s := newSamples(t)
 	rejected := func(kind, what string, p []byte, words string) {
 		t.Helper()
@@ -252,7 +252,7 @@ func TestDamageIsNamed(t *testing.T) {
 	}
 }
 
-func TestOnlyOurKeysParse(t *testing.T) {
+func TestParseKeyRejectsForeignKeys(t *testing.T) {
 	s := newSamples(t)
 	const name = "00000002-000000000000012c-8000000000000004"
 	const dir = "topics/-_8AAAAAAAAAAAAAAAAAAA/"

@@ -12,7 +12,7 @@ import (
 
 // An earlier piece has a transaction's record, which compaction has since removed from the log. The
 // piece with the marker aborts it, whatever the log's index says, and no merge forgets that.
-func TestPieceAbortsATransactionThatOnlyTheArchiveStillHas(t *testing.T) {
+func TestDataObjectIndexListsAbortOfCompactedTransaction(t *testing.T) {
 	o := batch.BuilderOptions{HasProducer: true, ProducerID: 5, Transactional: true, BaseOffset: 15}
 	records := batch.NewBuilder(o)
 	if err := records.Append(batch.Record{Value: []byte("v")}); err != nil {

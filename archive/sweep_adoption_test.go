@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-func TestFirstPointOfATakeOverStaysWhileAbandonedPiecesMay(t *testing.T) {
+func TestGCKeepsFirstBackupOfTakeoverWhileAbandonedObjectsMayExist(t *testing.T) {
 	claim := metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 2}
 	im, _, err := metadata.Empty().Apply(9, metadata.SetStoreOwnership{Next: claim})
 	if err != nil {
@@ -25,7 +25,7 @@ func TestFirstPointOfATakeOverStaysWhileAbandonedPiecesMay(t *testing.T) {
 	}
 }
 
-func TestPointOfADeletedTopicReplacesNoOtherAndIsNotReplaced(t *testing.T) {
+func TestDeletedTopicBackupNeitherReplacesNorIsReplaced(t *testing.T) {
 	claim := metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 1}
 	im, _, err := metadata.Empty().Apply(9, metadata.SetStoreOwnership{Next: claim})
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-func TestBackupThatAWrongClockHasDatedExpiresWithItsNeighbours(t *testing.T) {
+func TestBackupDatedByWrongClockExpiresWithItsNeighbours(t *testing.T) {
 	claim := metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 1}
 	im, _, err := metadata.Empty().Apply(9, metadata.SetStoreOwnership{Next: claim})
 	if err != nil {

@@ -65,7 +65,7 @@ func checkPlan(t *testing.T, name string, got UploadPlan, err error, want Upload
 	}
 }
 
-func TestDecideUploads(t *testing.T) {
+func TestPlanPeriodicUpload(t *testing.T) {
 	waited := func(l *LeaderState) { l.PendingFor = time.Hour }
 	never := func(l *LeaderState) { l.Pointer, l.Pending[0].Start = metadata.ArchivePointer{}, 0 }
 	rest, closed := UploadPlan{Write: true, From: 100, Due: 110, End: 110}, UploadPlan{Write: true, From: 100, Due: 120, End: 130}
@@ -165,7 +165,7 @@ func TestDecideUploads(t *testing.T) {
 	}
 }
 
-func TestDecideCut(t *testing.T) {
+func TestPlanBackupUpload(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		changes
@@ -271,7 +271,7 @@ func TestTieredRecordsWithOldTimestampsHaveAGracePeriod(t *testing.T) {
 	}
 }
 
-func TestSmallPiecesAreMergedALogarithmicNumberOfTimes(t *testing.T) {
+func TestSmallDataObjectsAreMergedALogarithmicNumberOfTimes(t *testing.T) {
 	c, uploads := &Catalog{}, 0
 	segments := []SegmentSpan{{Start: 5, End: 20}, {Start: 20, End: 1000}}
 	for offset := range int64(20 + 256 + 16 + 3) {
@@ -300,7 +300,7 @@ func TestSmallPiecesAreMergedALogarithmicNumberOfTimes(t *testing.T) {
 	}
 }
 
-func TestNextCatalogKeepsWhatTheLogHasForgotten(t *testing.T) {
+func TestNextCatalogKeepsEpochsMissingFromLog(t *testing.T) {
 	type epochs = []files.EpochStart
 	e := func(epoch int32, start int64) files.EpochStart { return files.EpochStart{Epoch: epoch, Start: start} }
 	a, b, c := DataObject{End: 40}, DataObject{Start: 40, End: 100}, DataObject{Start: 100, End: 150}
@@ -318,7 +318,7 @@ func TestNextCatalogKeepsWhatTheLogHasForgotten(t *testing.T) {
 	}
 }
 
-func TestOffsetsThatARepairGaveUpAreCrossedWithoutAPause(t *testing.T) {
+func TestUploadSkipsOffsetsLostInRepairWithoutDelay(t *testing.T) {
 	l := LeaderState{
 		Tiered: true, MinInterval: time.Hour, DataObjectBytes: 1,
 		Pointer: metadata.ArchivePointer{End: 10}, LocalStart: 15, End: 15, LossAccepted: true,
@@ -328,7 +328,7 @@ func TestOffsetsThatARepairGaveUpAreCrossedWithoutAPause(t *testing.T) {
 	}
 }
 
-func TestArchiveIsNotReplacedByALogThatLacksItsRecords(t *testing.T) {
+func TestArchiveIsNotReplacedByLogWithMissingRecords(t *testing.T) {
 	for name, cause := range map[string]func(*LeaderState){
 		"a smaller log": func(l *LeaderState) { l.Bytes = 1 },
 		"erasure":       func(l *LeaderState) { l.ArchiveHasRemoved, l.EraseWithin, l.SinceReset = true, 1, 1 },

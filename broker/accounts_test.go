@@ -46,7 +46,7 @@ func scramClient(t *testing.T, b *karsttest.Broker, a scram.Auth) *kgo.Client {
 	return connect(t, b, kgo.SASL(a.AsSha256Mechanism()))
 }
 
-func TestUserChangesTakeEffectAtOnce(t *testing.T) {
+func TestUserChangesTakeEffectImmediately(t *testing.T) {
 	b := withAccounts(t)
 	admin := kadm.NewClient(scramClient(t, b, scram.Auth{User: "root", Pass: "root-secret"}))
 	for _, password := range []string{"one", "two", ""} {
@@ -66,7 +66,7 @@ func TestUserChangesTakeEffectAtOnce(t *testing.T) {
 	}
 }
 
-func TestUserRequestsAnswerKafkasCodes(t *testing.T) {
+func TestUserRequestsReturnKafkaErrorCodes(t *testing.T) {
 	w := dial(t, karsttest.Start(t))
 	set := func(name string, mechanism int8, iterations int32) kmsg.AlterUserSCRAMCredentialsRequestUpsertion {
 		return kmsg.AlterUserSCRAMCredentialsRequestUpsertion{

@@ -40,7 +40,7 @@ func metadataOf(w *wire, version int16, names ...string) *kmsg.MetadataResponse 
 	return ask[*kmsg.MetadataResponse](w, version, req)
 }
 
-func TestCreatedTopicIsThereInEveryVersion(t *testing.T) {
+func TestCreateTopicsInEveryVersion(t *testing.T) {
 	w := dial(t, karsttest.Start(t))
 	for v := int16(0); v <= 7; v++ {
 		name := fmt.Sprintf("made-by-v%d", v)
@@ -65,7 +65,7 @@ func TestCreatedTopicIsThereInEveryVersion(t *testing.T) {
 	}
 }
 
-func TestCreateTopicsRefuses(t *testing.T) {
+func TestCreateTopicsRejectsInvalidRequests(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Topic("there", 1), karsttest.Topic("near.by", 1))
 	w := dial(t, b)
 	value := func(s string) *string { return &s }
@@ -149,7 +149,7 @@ func TestMetadataCreatesTopicsOnFirstUse(t *testing.T) {
 	}
 }
 
-func TestMetadataLists(t *testing.T) {
+func TestMetadataListsRequestedTopics(t *testing.T) {
 	w := dial(t, karsttest.Start(t, karsttest.Topic("a", 1), karsttest.Topic("b", 2)))
 	names := func(m *kmsg.MetadataResponse) (out []string) {
 		for _, topic := range m.Topics {
@@ -198,7 +198,7 @@ func TestMetadataByID(t *testing.T) {
 	}
 }
 
-func TestAuthorizedOperationsOnlyWhenAsked(t *testing.T) {
+func TestAuthorizedOperationsOnlyWhenRequested(t *testing.T) {
 	w := dial(t, karsttest.Start(t, karsttest.Topic("t", 1)))
 	req := kmsg.NewPtrMetadataRequest()
 	got := ask[*kmsg.MetadataResponse](w, 9, req)
@@ -246,7 +246,7 @@ func TestDeleteTopics(t *testing.T) {
 	}
 }
 
-func TestDeletionCanBeTurnedOff(t *testing.T) {
+func TestTopicDeletionCanBeDisabled(t *testing.T) {
 	w := dial(t, karsttest.Start(t, karsttest.Topic("kept", 1), karsttest.Setting("delete.topic.enable", "false")))
 	req := kmsg.NewPtrDeleteTopicsRequest()
 	req.TimeoutMillis, req.TopicNames = 10_000, []string{"kept"}
@@ -300,7 +300,7 @@ func setting(w *wire, topic, name string) (value string, source kmsg.ConfigSourc
 	return *got.Configs[0].Value, got.Configs[0].Source
 }
 
-func TestSettingsOfATopic(t *testing.T) {
+func TestAlterAndDescribeTopicConfigs(t *testing.T) {
 	w := dial(t, karsttest.Start(t, karsttest.Topic("t", 1), karsttest.Setting("log.retention.hours", "2")))
 	if v, s := setting(w, "t", "retention.ms"); v != "7200000" || s != kmsg.ConfigSourceStaticBrokerConfig {
 		t.Errorf("from the broker's file: %s from %v", v, s)
@@ -328,7 +328,7 @@ func TestSettingsOfATopic(t *testing.T) {
 	}
 }
 
-func TestBadSettingsChangeNothing(t *testing.T) {
+func TestInvalidConfigsChangeNothing(t *testing.T) {
 	w := dial(t, karsttest.Start(t, karsttest.Topic("t", 1)))
 	set := kmsg.IncrementalAlterConfigOpSet
 	for _, bad := range []kmsg.IncrementalAlterConfigsRequestResourceConfig{
@@ -466,7 +466,7 @@ func TestDescribeCluster(t *testing.T) {
 	}
 }
 
-func TestDescribeTopicPartitionsInPages(t *testing.T) {
+func TestDescribeTopicPartitionsPaginates(t *testing.T) {
 	w := dial(t, karsttest.Start(t, karsttest.Topic("a", 3), karsttest.Topic("b", 2)))
 	req := kmsg.NewPtrDescribeTopicPartitionsRequest()
 	req.ResponsePartitionLimit = 2
@@ -513,7 +513,7 @@ func TestListConfigResources(t *testing.T) {
 }
 
 // Nobody set advertised.listeners, and the port was free to choose: the answer is what clients get in Metadata.
-func TestDescribeConfigsTellsTheListenersInUse(t *testing.T) {
+func TestDescribeConfigsReportsEffectiveListeners(t *testing.T) {
 	b := karsttest.Start(t)
 	w := dial(t, b)
 	req := kmsg.NewPtrDescribeConfigsRequest()
@@ -527,7 +527,7 @@ func TestDescribeConfigsTellsTheListenersInUse(t *testing.T) {
 	}
 }
 
-func TestClientMetricsSubscriptionsAreKeptAndListed(t *testing.T) {
+func TestClientMetricsSubscriptionsAreStoredAndListed(t *testing.T) {
 	w := dial(t, karsttest.Start(t))
 	alter := func(op kmsg.IncrementalAlterConfigOp, name, value string) int16 {
 		t.Helper()

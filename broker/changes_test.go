@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-func TestEveryAPIThatChangesSomethingIsInTheHistory(t *testing.T) {
+func TestEveryMutatingAPIRecordsEvents(t *testing.T) {
 	changesNothing := []string{
 		"UpdateFeatures", "KarstCheckStore", "KarstVerifyBackup", "KarstNotifyTest", "KarstCheckPassword",
 	}
@@ -24,7 +24,7 @@ func TestEveryAPIThatChangesSomethingIsInTheHistory(t *testing.T) {
 	}
 }
 
-func TestEachEntryOfAChangeHasItsOwnOutcome(t *testing.T) {
+func TestEventsFollowTheErrorCodeOfEachResponseEntry(t *testing.T) {
 	q := &kmsg.AlterPartitionAssignmentsRequest{Topics: []kmsg.AlterPartitionAssignmentsRequestTopic{{Topic: "t"}}}
 	a := &kmsg.AlterPartitionAssignmentsResponse{Topics: []kmsg.AlterPartitionAssignmentsResponseTopic{{Topic: "t"}}}
 	for i, code := range []int16{codeNone, codeUnknownTopic, codeNone, codeRequestTimedOut} {

@@ -21,7 +21,7 @@ func reassign(w *wire, topic string, partition int32, replicas []int32) *kmsg.Al
 	return ask[*kmsg.AlterPartitionAssignmentsResponse](w, 1, req)
 }
 
-func TestReassignmentsAreChecked(t *testing.T) {
+func TestReassignmentsAreValidated(t *testing.T) {
 	w := dial(t, karsttest.Start(t, karsttest.Topic("t", 1)))
 	for _, c := range []struct {
 		name      string
@@ -52,7 +52,7 @@ func TestReassignmentsAreChecked(t *testing.T) {
 	}
 }
 
-func TestElectLeadersAnswers(t *testing.T) {
+func TestElectLeadersErrorCodes(t *testing.T) {
 	w := dial(t, karsttest.Start(t, karsttest.Topic("t", 2)))
 	elect := func(kind int8, topic string, partitions ...int32) *kmsg.ElectLeadersResponse {
 		req := kmsg.NewPtrElectLeadersRequest()
@@ -84,7 +84,7 @@ func TestElectLeadersAnswers(t *testing.T) {
 	}
 }
 
-func TestQuorumOfOneIsDescribed(t *testing.T) {
+func TestDescribeQuorumWithOneVoter(t *testing.T) {
 	w := dial(t, karsttest.Start(t))
 	for version := int16(0); version <= 2; version++ {
 		req := kmsg.NewPtrDescribeQuorumRequest()
@@ -111,7 +111,7 @@ func TestQuorumOfOneIsDescribed(t *testing.T) {
 	}
 }
 
-func TestFeaturesFollowTheRelease(t *testing.T) {
+func TestFeatureLevelsAreFixedByTheRelease(t *testing.T) {
 	w := dial(t, karsttest.Start(t))
 	who := kmsg.NewPtrApiVersionsRequest()
 	who.ClientSoftwareName, who.ClientSoftwareVersion = "test", "1"
@@ -143,7 +143,7 @@ func TestFeaturesFollowTheRelease(t *testing.T) {
 	}
 }
 
-func TestUnregisterBrokerRefuses(t *testing.T) {
+func TestUnregisterBrokerRejectsUnknownAndLiveBrokers(t *testing.T) {
 	w := dial(t, karsttest.Start(t, karsttest.Topic("t", 1)))
 	for id, want := range map[int32]int16{7: 102, 1: 42} { // unknown; alive and with replicas
 		req := kmsg.NewPtrUnregisterBrokerRequest()

@@ -15,7 +15,7 @@ import (
 
 // Tools parse and compare what they read, so values come back in Kafka's form. Only a decimal number
 // keeps its digits, where Kafka 4.4 does so in the answer to CreateTopics and for cluster defaults.
-func TestConfigValuesComeBackInKafkasForm(t *testing.T) {
+func TestConfigValuesAreReturnedInKafkaFormat(t *testing.T) {
 	w := dial(t, karsttest.Start(t, karsttest.Topic("t", 1)))
 	for i, c := range []struct{ name, set, want string }{
 		{"min.cleanable.dirty.ratio", "0.50", "0.50"},
@@ -53,7 +53,7 @@ func describeResource(w *wire, kind kmsg.ConfigResourceType, name string, keys [
 	return ask[*kmsg.DescribeConfigsResponse](w, 4, req).Resources[0].Configs
 }
 
-func TestBrokerConfigValuesComeBackAsWritten(t *testing.T) {
+func TestBrokerConfigValuesAreReturnedAsWritten(t *testing.T) {
 	const name = "log.cleaner.min.cleanable.ratio"
 	w := dial(t, karsttest.Start(t))
 	for broker, value := range map[string]string{"": "0.10", "1": "0.20"} {
@@ -79,7 +79,7 @@ func TestEmptyListOfConfigNamesMeansAll(t *testing.T) {
 	}
 }
 
-func TestMaxMessageBytesOfZeroRefusesEveryBatch(t *testing.T) {
+func TestMaxMessageBytesOfZeroRejectsEveryBatch(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Topic("t", 1))
 	want(t, "set", alter(dial(t, b), "t", op(kmsg.IncrementalAlterConfigOpSet, "max.message.bytes", "0")).ErrorCode, 0)
 	cl, err := kgo.NewClient(kgo.SeedBrokers(b.Bootstrap()...), kgo.DefaultProduceTopic("t"))

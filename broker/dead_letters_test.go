@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-func TestOrderingDeadLettersNeedsWrite(t *testing.T) {
+func TestConfiguringDeadLetterTopicRequiresWrite(t *testing.T) {
 	t.Parallel()
 	const copying = "errors.deadletterqueue.copy.record.enable"
 	s := startSecured(t, karsttest.Setting("errors.deadletterqueue.auto.create.topics.enable", "true"))

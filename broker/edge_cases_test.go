@@ -24,7 +24,7 @@ func TestGroupWithAnEmptyNameCanBeDeleted(t *testing.T) {
 	}
 }
 
-func TestSyncGroupV5MustNameTheProtocol(t *testing.T) {
+func TestSyncGroupV5RequiresTheProtocol(t *testing.T) {
 	w := dial(t, withGroups(t))
 	awaitCoordinator(w, "sync")
 	m := joinAlone(w, 9, "sync", nil)
@@ -71,7 +71,7 @@ func TestDescribeTopicPartitionsChecksCursorAndLimit(t *testing.T) {
 	}
 }
 
-func TestFeaturesEpochGrows(t *testing.T) {
+func TestFinalizedFeaturesEpochIncreases(t *testing.T) {
 	w := dial(t, karsttest.Start(t))
 	req := &kmsg.ApiVersionsRequest{ClientSoftwareName: "test", ClientSoftwareVersion: "1"}
 	before := ask[*kmsg.ApiVersionsResponse](w, 3, req).FinalizedFeaturesEpoch
@@ -81,7 +81,7 @@ func TestFeaturesEpochGrows(t *testing.T) {
 	}
 }
 
-func TestDescribeTransactionsRefusesAnEmptyID(t *testing.T) {
+func TestDescribeTransactionsRejectsAnEmptyID(t *testing.T) {
 	w := dial(t, karsttest.Start(t))
 	states := ask[*kmsg.DescribeTransactionsResponse](w, 0, &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{"", "none"}}).TransactionStates
 	want(t, "empty", states[0].ErrorCode, 42)
@@ -111,7 +111,7 @@ func TestFetchSessionOverADeletedTopic(t *testing.T) {
 	want(t, "in a new session", next(), 100)
 }
 
-func TestFetchListsOnlyTheAbortsOfWhatItReturns(t *testing.T) {
+func TestFetchListsOnlyAbortedTransactionsInReturnedRange(t *testing.T) {
 	w := dial(t, withGroups(t))
 	p := newTxnProducer(w, "x")
 	const aborts = 120

@@ -150,7 +150,7 @@ func errorNames(d ast.Decl) []string {
 	return nil
 }
 
-func TestCodesAreThoseOfKafka(t *testing.T) {
+func TestErrorCodesMatchKafka(t *testing.T) {
 	for i, r := range errorTable {
 		for _, code := range []int16{r.code, r.old} {
 			if code != codeUnknown && kerr.ErrorForCode(code) == kerr.UnknownServerError {
@@ -174,7 +174,7 @@ func TestCodesAreThoseOfKafka(t *testing.T) {
 	}
 }
 
-func TestErrorsAreFoundThroughWrapping(t *testing.T) {
+func TestWrappedErrorsMapToTheirCodes(t *testing.T) {
 	for _, c := range []struct {
 		err      error
 		new, old int16
@@ -197,7 +197,7 @@ func TestErrorsAreFoundThroughWrapping(t *testing.T) {
 	}
 }
 
-func TestExplainBoundsRecordErrors(t *testing.T) {
+func TestProduceErrorDetailsLimitsRecordErrors(t *testing.T) {
 	e := &batch.InvalidError{Reason: "bad", Records: slices.Repeat([]batch.RecordError{{Index: 1, Message: "m"}}, maxRecordErrors+5)}
 	text, records := produceErrorDetails(fmt.Errorf("wrapped: %w", e))
 	if text == "" || len(records) != maxRecordErrors || records[0].Index != 1 || records[0].Message != "m" {
@@ -205,7 +205,7 @@ func TestExplainBoundsRecordErrors(t *testing.T) {
 	}
 }
 
-func TestOldVersionsGetCodesThatTheyRetry(t *testing.T) {
+func TestOldVersionsGetRetriableCodes(t *testing.T) {
 	moved, behind := &producer.TxnChangedError{}, &replica.HighWatermarkBehindError{}
 	for name, c := range map[string]struct{ got, want int16 }{
 		"Produce v11":                    {produceCode(moved, 11), 19},

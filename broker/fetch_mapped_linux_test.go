@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestSegmentIsCutUnderAConsumer(t *testing.T) {
+func TestTruncatedMappedSegmentClosesTheConsumerConnection(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{disk: true})
 	r.topic("cut", 1, nil)
 	r.topic("other", 1, nil)
@@ -44,7 +44,7 @@ func TestSegmentIsCutUnderAConsumer(t *testing.T) {
 	}
 }
 
-func TestFollowersReadNoMapping(t *testing.T) {
+func TestFollowerFetchDoesNotUseMmap(t *testing.T) {
 	c := newTestCluster(t, 2, clusterOptions{disk: true})
 	c.topic("copied", map[string]string{"min.insync.replicas": "2"}, 1, 2)
 	for range 5 {

@@ -81,7 +81,7 @@ func readerOf(n int, like fakeLog) *fakeReader {
 	return r
 }
 
-func TestReplaysShareTheRateAndAllProgress(t *testing.T) {
+func TestReplayQuotaIsSharedWithoutStarvation(t *testing.T) {
 	testkit.Slow(t)
 	const rate, span = 1 << 20, 200 * time.Second
 	for _, batch := range []int64{1 << 10, 300 << 10, 2 << 20} {

@@ -81,7 +81,7 @@ func TestSessionEpochs(t *testing.T) {
 	}
 }
 
-func TestSessionWithoutPartitionsIsOver(t *testing.T) {
+func TestSessionWithoutPartitionsIsClosed(t *testing.T) {
 	c := newSessionCache(10, 100)
 	s := c.create(targets("a"), false, time.Now())
 	over, err := c.update(s, sessionUpdate{epoch: 1, forget: []fetchKey{{name: "a"}}})
@@ -127,7 +127,7 @@ func TestSessionCacheIsBounded(t *testing.T) {
 	}
 }
 
-func TestSessionThatOutgrowsTheCacheEnds(t *testing.T) {
+func TestSessionThatOutgrowsTheCacheIsEvicted(t *testing.T) {
 	c := newSessionCache(3, 3)
 	s := c.create(targets("a", "b"), false, time.Now())
 	_, err := c.update(s, sessionUpdate{epoch: 1, set: targets("c", "d")})

@@ -20,7 +20,7 @@ import (
 // longWait is a max wait that no test sits out.
 const longWait = 60_000
 
-func TestFetchGivesWhatWasProduced(t *testing.T) {
+func TestFetchReturnsProducedRecords(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{})
 	id := r.topic("t", 1, nil)
 	c := r.dial()
@@ -114,7 +114,7 @@ func TestFetchLimits(t *testing.T) {
 	}
 }
 
-func TestFetchMaxBytesOfTheBroker(t *testing.T) {
+func TestFetchHonorsBrokerMaxBytes(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{max: 200})
 	r.topic("t", 1, nil)
 	c := r.dial()
@@ -144,7 +144,7 @@ func TestFetchWaitsForRecords(t *testing.T) {
 	}
 }
 
-func TestFetchDoesNotWaitForRecordsThatAreThere(t *testing.T) {
+func TestFetchDoesNotWaitWhenRecordsAreAvailable(t *testing.T) {
 	const never = 1 << 30
 	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 3, map[string]string{"segment.bytes": "1048576"})
@@ -169,7 +169,7 @@ func TestFetchDoesNotWaitForRecordsThatAreThere(t *testing.T) {
 	testkit.Eventually(t, "a fetch of the last segment waits", func() bool { return r.mustGet("t", 0).ParkedFetches() == 1 })
 }
 
-func TestFetchGivesWhatThereIsAfterMaxWait(t *testing.T) {
+func TestFetchReturnsAvailableRecordsAfterMaxWait(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)
 	c := r.dial()
@@ -188,7 +188,7 @@ func TestFetchGivesWhatThereIsAfterMaxWait(t *testing.T) {
 	}
 }
 
-func TestFetchAnswersErrorsAtOnce(t *testing.T) {
+func TestFetchReturnsErrorsImmediately(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{})
 	id := r.topic("t", 1, nil)
 	c := r.dial()
@@ -318,7 +318,7 @@ func TestIdlePartitionsReportTheirOwnLatestOffsets(t *testing.T) {
 	}
 }
 
-func TestIdlePartitionsKeepTheirPlacesAmongOthers(t *testing.T) {
+func TestIdlePartitionsKeepTheirOrderInTheResponse(t *testing.T) {
 	const n = 3*idleChunkSize + 1
 	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", n, nil)
@@ -347,7 +347,7 @@ func TestIdlePartitionsKeepTheirPlacesAmongOthers(t *testing.T) {
 	}
 }
 
-func TestClaimedFollowerIsRefused(t *testing.T) {
+func TestFollowerFetchOnClientPortIsRejected(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)
 	c := r.dial()
@@ -360,7 +360,7 @@ func TestClaimedFollowerIsRefused(t *testing.T) {
 	}
 }
 
-func TestDeletionEndsWaitingFetches(t *testing.T) {
+func TestTopicDeletionEndsWaitingFetches(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{})
 	id := r.topic("t", 1, nil)
 	byName, byID := r.dial(), r.dial()
@@ -420,7 +420,7 @@ func (r *testBroker) awaitParked(topic string, index int32, n int) {
 	}
 }
 
-func TestParkedFetchesOfClosedConnectionsGoAway(t *testing.T) {
+func TestParkedFetchesAreReleasedOnDisconnect(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{check: 10 * time.Millisecond})
 	r.topic("t", 1, nil)
 	c := r.dial()
@@ -560,7 +560,7 @@ func TestSessionMixingNamesAndIDs(t *testing.T) {
 	}
 }
 
-func TestManyClientsWithoutRoomForSessions(t *testing.T) {
+func TestClientsAreServedWhenSessionCacheIsFull(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{slots: 5})
 	r.topic("t", 1, nil)
 	c := r.dial()
@@ -615,7 +615,7 @@ func TestSessionFetchWaits(t *testing.T) {
 	r.awaitParked("t", 49, 0)
 }
 
-func TestRequestBehindAParkedFetchWaitsForItsAnswerOnly(t *testing.T) {
+func TestParkedFetchDoesNotBlockLaterRequests(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)
 	c := r.dial()
@@ -631,7 +631,7 @@ func TestRequestBehindAParkedFetchWaitsForItsAnswerOnly(t *testing.T) {
 }
 
 // Producers and consumers at the same time: every consumer sees every byte once, in order.
-func TestConsumersFollowProducers(t *testing.T) {
+func TestConcurrentConsumersReadEveryRecordInOrder(t *testing.T) {
 	const producers, consumers, rounds = 3, 3, 150
 	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)

@@ -39,7 +39,7 @@ func awaitCoordinator(w *wire, id string) {
 	testkit.Eventually(w.t, "a loaded coordinator", func() bool { return ask[*kmsg.HeartbeatResponse](w, 0, beat).ErrorCode == 25 })
 }
 
-func TestFirstSearchForACoordinatorMakesTheTopic(t *testing.T) {
+func TestFindCoordinatorCreatesTheOffsetsTopic(t *testing.T) {
 	b := withGroups(t, karsttest.Setting("offsets.topic.segment.bytes", "1048576"))
 	w := dial(t, b)
 	find := kmsg.NewPtrFindCoordinatorRequest()
@@ -97,7 +97,7 @@ func metadata(w *wire, topic string) kmsg.MetadataResponseTopic {
 	return ask[*kmsg.MetadataResponse](w, 12, req).Topics[0]
 }
 
-func TestOtherKindsOfCoordinators(t *testing.T) {
+func TestFindCoordinatorForOtherKeyTypes(t *testing.T) {
 	w := dial(t, withGroups(t))
 	awaitCoordinator(w, "g")
 	const shareKey = "g:AAAAAAAAAAAAAAAAAAAAAQ:0"
@@ -202,7 +202,7 @@ func fetchOffsets(w *wire, v int16, id string, partitions ...int32) string {
 
 // A committed offset keeps its leader epoch, is deleted with its topic, and is returned even below
 // the log start offset.
-func TestOffsetsInEveryVersion(t *testing.T) {
+func TestOffsetCommitAndFetchInEveryVersion(t *testing.T) {
 	w := dial(t, withGroups(t))
 	awaitCoordinator(w, "g")
 	for v := int16(0); v <= 10; v++ {
@@ -250,7 +250,7 @@ func TestOffsetsInEveryVersion(t *testing.T) {
 	}
 }
 
-func TestTopicMadeAgainHasNoOffsets(t *testing.T) {
+func TestRecreatedTopicHasNoCommittedOffsets(t *testing.T) {
 	b := withGroups(t)
 	w := dial(t, b)
 	awaitCoordinator(w, "g")
@@ -327,7 +327,7 @@ func (m *groupMember) heartbeat(v int16) int16 {
 	return ask[*kmsg.HeartbeatResponse](m.w, v, req).ErrorCode
 }
 
-func TestMembershipInEveryVersion(t *testing.T) {
+func TestGroupMembershipInEveryVersion(t *testing.T) {
 	w := dial(t, withGroups(t))
 	awaitCoordinator(w, "g")
 	for v := int16(0); v <= 9; v++ {
@@ -349,7 +349,7 @@ func TestMembershipInEveryVersion(t *testing.T) {
 	}
 }
 
-func TestStaticMemberComesBackToItsAssignment(t *testing.T) {
+func TestStaticMemberRejoinsWithItsAssignment(t *testing.T) {
 	w := dial(t, withGroups(t))
 	awaitCoordinator(w, "g")
 	inst := "i1"
@@ -445,7 +445,7 @@ func TestGroupsAreDescribedListedAndDeleted(t *testing.T) {
 }
 
 // Nobody coordinates a group without a name, so that the refusal comes from every broker: here from those that coordinate none.
-func TestGroupWithoutANameIsRefusedEverywhere(t *testing.T) {
+func TestEmptyGroupIDIsRejectedByEveryBroker(t *testing.T) {
 	for what, code := range map[string]func(w *wire) int16{
 		"join": func(w *wire) int16 { return ask[*kmsg.JoinGroupResponse](w, 5, joinReq("", "", nil)).ErrorCode },
 		"sync": func(w *wire) int16 {
@@ -464,7 +464,7 @@ func TestGroupWithoutANameIsRefusedEverywhere(t *testing.T) {
 	}
 }
 
-func TestLargeJoinIsRefusedAndLongNamesEndTheConnection(t *testing.T) {
+func TestLargeJoinIsRejectedAndLongNamesCloseTheConnection(t *testing.T) {
 	b := withGroups(t)
 	w := dial(t, b)
 	awaitCoordinator(w, "g")
@@ -538,7 +538,7 @@ func share(ctx context.Context, t *testing.T, b *karsttest.Broker, balancer kgo.
 }
 
 // What a group has read stays read, over a restart of its coordinator.
-func TestGroupGoesOnAfterARestart(t *testing.T) {
+func TestGroupResumesAfterCoordinatorRestart(t *testing.T) {
 	testkit.Slow(t)
 	b := withGroups(t, karsttest.OnDisk(t.TempDir()))
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)

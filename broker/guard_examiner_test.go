@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-func TestExaminerMayOnlyDescribe(t *testing.T) {
+func TestHealthCheckPrincipalMayOnlyDescribe(t *testing.T) {
 	g := &Authorizer{Policy: &acl.Policy{AllowIfNoACL: true}}
 	for kind, operations := range operationsOf {
 		for _, op := range operations {

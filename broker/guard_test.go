@@ -162,7 +162,7 @@ func TestACLsAreStoredListedAndDeleted(t *testing.T) {
 }
 
 // An ACL is in force on the live brokers when it is acknowledged.
-func TestACLsHoldOnEveryBrokerAndAfterARestart(t *testing.T) {
+func TestACLsApplyOnEveryBrokerAndSurviveARestart(t *testing.T) {
 	testkit.Slow(t)
 	c := karsttest.StartCluster(t, 3, karsttest.OnDisk(t.TempDir()), karsttest.Topic("t", 1),
 		karsttest.Setting("authorizer.class.name", "karst"), karsttest.Setting("allow.everyone.if.no.acl.found", "true"))
@@ -193,7 +193,7 @@ func TestProduceAuthorizesEachTopic(t *testing.T) {
 	s.expect("end of the refused topic", fetched.Topics[0].Partitions[0].HighWatermark, 0)
 }
 
-func TestRevokedRightStopsFetchSession(t *testing.T) {
+func TestRevokedPermissionStopsFetchSession(t *testing.T) {
 	s := startSecured(t)
 	for _, v := range []int16{12, 13} {
 		topic := fmt.Sprint("t", v)
@@ -253,7 +253,7 @@ func TestAutoCreationNeedsCreate(t *testing.T) {
 	s.expect("the refused topic", metadataOf(s.admin, 12, "refused").Topics[0].ErrorCode, 3)
 }
 
-func TestIdempotentProducerNeedsWriteSomewhere(t *testing.T) {
+func TestIdempotentProducerNeedsWriteOnAnyTopic(t *testing.T) {
 	s := startSecured(t)
 	for b, want := range map[acl.Binding]int{
 		allow(acl.Read, acl.Topic, "t"): 31, allow(acl.Write, acl.Topic, "t"): 0,
@@ -265,7 +265,7 @@ func TestIdempotentProducerNeedsWriteSomewhere(t *testing.T) {
 }
 
 // Lists and lookups by id do not name what the caller may not describe.
-func TestAnswersDoNotNameHiddenResources(t *testing.T) {
+func TestResponsesOmitUnauthorizedResources(t *testing.T) {
 	s := startSecured(t)
 	awaitCoordinator(s.admin, "allowed")
 	for _, owner := range []string{"allowed", "hidden"} {
@@ -327,7 +327,7 @@ func deniedToAlice[Q, A any](s *securedBroker, m private.Method[Q, A], q Q) bool
 	return errors.Is(err, kerr.ClusterAuthorizationFailed)
 }
 
-func TestPrivateCallsNeedClusterRights(t *testing.T) {
+func TestKctlRequestsNeedClusterPermissions(t *testing.T) {
 	s := startSecured(t)
 	for _, op := range []acl.Operation{acl.Create, acl.Describe, acl.Alter} {
 		s.grantOnly(allow(op, acl.Cluster, acl.ClusterName))
@@ -349,7 +349,7 @@ func TestPrivateCallsNeedClusterRights(t *testing.T) {
 	}
 }
 
-func TestAPIWithoutRightsCannotBeRegistered(t *testing.T) {
+func TestAPIWithoutPermissionsRowCannotBeRegistered(t *testing.T) {
 	defer func() {
 		if r := recover(); !strings.Contains(fmt.Sprint(r), "no row in the permissions table") {
 			t.Errorf("recovered %v", r)
@@ -358,7 +358,7 @@ func TestAPIWithoutRightsCannotBeRegistered(t *testing.T) {
 	new(broker.Authorizer).KctlAPIs([]protocol.API{{Key: 19999}})
 }
 
-func TestCheckACLNamesTheRule(t *testing.T) {
+func TestCheckACLReportsTheMatchingRule(t *testing.T) {
 	s := startSecured(t)
 	outside := deny(acl.Write, acl.Topic, "*")
 	outside.Host = "192.0.2.0/24"
@@ -377,7 +377,7 @@ func TestCheckACLNamesTheRule(t *testing.T) {
 	}
 }
 
-func TestAuditLogRecordsLoginsRefusalsAndChanges(t *testing.T) {
+func TestAuditLogRecordsAuthenticationDenialsAndChanges(t *testing.T) {
 	for _, setting := range []string{"", filepath.Join(t.TempDir(), "elsewhere"), "off"} {
 		dir := t.TempDir()
 		s := startSecured(t, karsttest.OnDisk(dir), karsttest.Setting("karst.audit.log", setting))

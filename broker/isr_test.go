@@ -8,9 +8,9 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// TestClientsAreToldWhoIsThere: of an ISR whose last member is gone clients see nobody, and that one as eligible, as Kafka
+// TestReportedISRAndELRAccountForFencedBrokers: of an ISR whose last member is gone clients see nobody, and that one as eligible, as Kafka
 // has it; fenced brokers are offline.
-func TestClientsAreToldWhoIsThere(t *testing.T) {
+func TestReportedISRAndELRAccountForFencedBrokers(t *testing.T) {
 	im := metadata.Empty()
 	for id := metadata.BrokerID(1); id <= 3; id++ {
 		im, _, _ = im.Apply(uint64(id), metadata.RegisterBroker{Broker: metadata.Broker{

@@ -11,7 +11,7 @@ import (
 )
 
 // Nobody replaces the leader, as if the quorum were lost too, so it goes on in the same epoch.
-func TestLapsedLeaderAnswersWaitingWritesAndRecovers(t *testing.T) {
+func TestExpiredLeaderFailsPendingWritesAndRecovers(t *testing.T) {
 	testkit.SlowParallel(t)
 	lease := &fakeLease{}
 	c := newTestCluster(t, 2, clusterOptions{maxLag: time.Hour, lease: lease})
@@ -44,7 +44,7 @@ func TestLapsedLeaderAnswersWaitingWritesAndRecovers(t *testing.T) {
 	c.until("offsets are committed", commits)
 }
 
-func TestFollowerWithoutItsLeaderSendsConsumersAway(t *testing.T) {
+func TestIsolatedFollowerRedirectsConsumers(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := newTestCluster(t, 2, clusterOptions{maxLag: time.Hour, lease: &fakeLease{isolated: true}})
 	c.topic("t", nil, 2, 1)

@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// TestLevelOfTheLoggerIsChangedAtRunTime: the root logger is described and set; what cannot be done with it is refused.
-func TestLevelOfTheLoggerIsChangedAtRunTime(t *testing.T) {
+// TestLogLevelChangesAtRunTime: the root logger is described and set; what cannot be done with it is refused.
+func TestLogLevelChangesAtRunTime(t *testing.T) {
 	level := &slog.LevelVar{}
 	a := &adminAPI{id: 1, level: level}
 	described := func() string {

@@ -30,7 +30,7 @@ func zeros(t *testing.T, codec batch.Codec, n int) []byte {
 	return b
 }
 
-func TestLargeDecompressionsWaitAndSmallOnesPass(t *testing.T) {
+func TestOnlyLargeDecompressionsWaitForMemory(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)
 	r.topic("recompressed", 1, map[string]string{"compression.type": "zstd"})
@@ -124,7 +124,7 @@ func TestOldConsumerGetsABatchAboveTheBrokersLimit(t *testing.T) {
 	}
 }
 
-func TestSessionKeepsNoImpossibleName(t *testing.T) {
+func TestOverlongTopicNameCreatesNoFetchSession(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{})
 	req := fetchReq(11, 0, 1, from{topic: string(make([]byte, 30_000))})
 	req.SessionEpoch = 0

@@ -85,7 +85,7 @@ func TestListOffsets(t *testing.T) {
 	}
 }
 
-func TestListOffsetsTellsTheEpochOfTheRecord(t *testing.T) {
+func TestListOffsetsReturnsTheRecordsLeaderEpoch(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)
 	c := r.dial()
@@ -118,7 +118,7 @@ func TestListOffsetsOldStyle(t *testing.T) {
 	}
 }
 
-func TestListOffsetsTwiceTheSame(t *testing.T) {
+func TestListOffsetsRejectsDuplicatePartitions(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 2, nil)
 	req := kmsg.NewPtrListOffsetsRequest()
@@ -329,7 +329,7 @@ func TestDescribeProducers(t *testing.T) {
 	}
 }
 
-func TestSASLOnAListenerWithoutIt(t *testing.T) {
+func TestSASLRequestsOnNonSASLListener(t *testing.T) {
 	c := newTestBroker(t, brokerOptions{}).dial()
 	for version := int16(0); version <= 1; version++ {
 		req := kmsg.NewPtrSASLHandshakeRequest()
@@ -355,7 +355,7 @@ func (w lineWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func TestRefusedTransactionTimeoutIsLogged(t *testing.T) {
+func TestRejectedTransactionTimeoutIsLogged(t *testing.T) {
 	lines := make(lineWriter, 1)
 	c := newTestBroker(t, brokerOptions{logger: slog.New(slog.NewTextHandler(lines, nil))}).dial()
 	req := kmsg.NewPtrInitProducerIDRequest()

@@ -16,7 +16,7 @@ type apiPermissions struct {
 type permissionSet map[acl.ResourceType]acl.Operation
 
 // permissions has a row for every API on a client listener. Each handler enforces its own row,
-// because every API reports a refusal in its own way; TestRights verifies that at every version.
+// because every API reports a refusal in its own way; TestPermissionsOfEveryAPI verifies that at every version.
 // From 10000 on, Guard.KctlAPIs enforces the permission on the cluster. A comment amends the row
 // below it.
 var permissions = map[int16]apiPermissions{

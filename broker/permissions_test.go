@@ -34,9 +34,9 @@ var kafkaDefects = map[string]string{
 
 var authorizationCode = regexp.MustCompile(`ErrorCode=(29|30|31|53|65)\b`)
 
-// TestRights sends every advertised API at every version. With no rights, with a missing topic, and with all rights of
+// TestPermissionsOfEveryAPI sends every advertised API at every version. With no rights, with a missing topic, and with all rights of
 // the API's row but one, the error codes must be where Apache Kafka puts them. With the row's rights nothing is refused.
-func TestRights(t *testing.T) {
+func TestPermissionsOfEveryAPI(t *testing.T) {
 	var s *securedBroker
 	kafka := map[string]string{}
 	if *recordKafkaCodes != "" {
@@ -251,7 +251,7 @@ func readKafkaCodes(t *testing.T) map[string]string {
 }
 
 func writeKafkaCodes(t *testing.T, codesByCase map[string]string) {
-	text := []byte("# Recorded from Apache Kafka by TestRights -record-rights. Columns: API, case, highest version, error codes.\n")
+	text := []byte("# Recorded from Apache Kafka by TestPermissionsOfEveryAPI -record-rights. Columns: API, case, highest version, error codes.\n")
 	for _, id := range slices.Sorted(maps.Keys(codesByCase)) {
 		text = fmt.Appendf(text, "%s\t%s\n", id, codesByCase[id])
 	}

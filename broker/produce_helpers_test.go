@@ -14,7 +14,7 @@ import (
 )
 
 // In each request the first write is slow, and the next two end only if they run side by side.
-func TestSlowRequestsShareTheirPartitionsAndKeepTheirOrder(t *testing.T) {
+func TestSlowProduceAppendsInParallelAndPreservesOrder(t *testing.T) {
 	if runtime.GOMAXPROCS(0) < 2 {
 		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
 	}

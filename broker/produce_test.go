@@ -63,7 +63,7 @@ func TestOversizedBatchIsRecordedWithItsCause(t *testing.T) {
 	})
 }
 
-func TestProduceRefusals(t *testing.T) {
+func TestProduceRejectsInvalidRequests(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, map[string]string{"max.message.bytes": "1000"})
 	r.topic("__consumer_offsets", 1, nil)
@@ -164,7 +164,7 @@ func TestProduceSeveralPartitions(t *testing.T) {
 	}
 }
 
-func TestAcksZeroIsNotAnswered(t *testing.T) {
+func TestAcksZeroGetsNoResponse(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)
 	c := r.dial()
@@ -241,7 +241,7 @@ func TestLogAppendTime(t *testing.T) {
 
 // With karst.durability=fsync an answer waits for the sync; requests behind it are appended meanwhile, and all answers
 // leave in order.
-func TestFsyncAnswersAfterTheSync(t *testing.T) {
+func TestFsyncDurabilityRespondsAfterTheSync(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{sync: true})
 	r.topic("t", 1, map[string]string{"karst.durability": "fsync"})
 	c := r.dial()
@@ -258,7 +258,7 @@ func TestFsyncAnswersAfterTheSync(t *testing.T) {
 	}
 }
 
-func TestProduceTimesOutWithItsOffset(t *testing.T) {
+func TestProduceTimeoutReportsTheBaseOffset(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{}) // nobody syncs
 	r.topic("t", 2, map[string]string{"karst.durability": "fsync"})
 	r.topic("fast", 1, nil)
@@ -282,7 +282,7 @@ func TestProduceTimesOutWithItsOffset(t *testing.T) {
 	}
 }
 
-func TestLeaderElsewhereIsNamed(t *testing.T) {
+func TestNotLeaderErrorIncludesLeaderHint(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{})
 	r.apply(
 		metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: newID(), Rack: "r", Endpoints: []metadata.Endpoint{

@@ -10,9 +10,9 @@ import (
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
 
-// TestAskingAgainForgetsNoOtherPartition: of a request for two partitions, one is asked about again, since its log went on.
+// TestTxnReverificationKeepsOtherPartitionsResults: of a request for two partitions, one is asked about again, since its log went on.
 // What the other is written with stays as it was.
-func TestAskingAgainForgetsNoOtherPartition(t *testing.T) {
+func TestTxnReverificationKeepsOtherPartitionsResults(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 2, nil)
 	var parts [2]*replica.Partition

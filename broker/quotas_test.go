@@ -77,7 +77,7 @@ func TestQuotasAreStoredAndFiltered(t *testing.T) {
 	finds(2, 0, false)
 }
 
-func TestProducerOverItsQuotaIsAnsweredAndThenNotRead(t *testing.T) {
+func TestProducerOverItsQuotaGetsAResponseAndIsMuted(t *testing.T) {
 	b := withAccounts(t, karsttest.Setting("quota.window.num", "3"), karsttest.Setting("quota.window.size.seconds", "1000"))
 	root := dialAccount(t, b, "root")
 	setQuota(root, "user=ann", "producer_byte_rate", 1)

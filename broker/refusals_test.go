@@ -8,7 +8,7 @@ import (
 )
 
 // A code that the table of reasons lacks fails `cluster health`, so none may be left out by mistake.
-func TestOnlyTheseCodesBlameTheCluster(t *testing.T) {
+func TestOnlyListedCodesCountAsClusterFailures(t *testing.T) {
 	want := []int16{
 		codeUnknown, codeLeaderNotAvailable, codeRequestTimedOut, codeLoading, codeNoCoordinator, codeNotEnoughReplicas,
 		codeShrunkAfterAppend, codeNotController, codeStorage, codeOffsetNotAvailable,

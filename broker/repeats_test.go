@@ -10,7 +10,7 @@ import (
 )
 
 // Each request names one thing 5,000 times. Answered every time, it would take megabytes.
-func TestRepeatedNamesDoNotMultiplyAnAnswer(t *testing.T) {
+func TestDuplicateNamesDoNotAmplifyTheResponse(t *testing.T) {
 	const times = 5000
 	w := dial(t, withGroups(t))
 	awaitCoordinator(w, "g")
@@ -47,7 +47,7 @@ func TestRepeatedNamesDoNotMultiplyAnAnswer(t *testing.T) {
 	}
 }
 
-func TestWorkOfAPatternAndOfPlacementIsBounded(t *testing.T) {
+func TestRegexpAndReplicaPlacementCostsAreBounded(t *testing.T) {
 	w := dial(t, withGroups(t))
 	list := kmsg.NewPtrListTransactionsRequest()
 	list.TransactionalIDPattern = new(strings.Repeat("a{1000}", 200))

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 )
 
-func TestPaceSlowsOnlyTheMoveThatItNames(t *testing.T) {
+func TestThrottleAppliesOnlyToItsReassignment(t *testing.T) {
 	// The first fetch is never delayed, so it must not be able to bring everything.
 	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour, fetch: replica.FetchSettings{MaxBytes: 1}})
 	throttle := func(topic string, target ...metadata.BrokerID) {

@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-func TestFollowersHaveWhatTheLeaderAcknowledges(t *testing.T) {
+func TestFollowersHaveAllAcknowledgedRecords(t *testing.T) {
 	c := newTestCluster(t, 3, clusterOptions{})
 	c.topic("t", map[string]string{"min.insync.replicas": "2"}, 1, 2, 3)
 	for range 50 {
@@ -29,7 +29,7 @@ func TestFollowersHaveWhatTheLeaderAcknowledges(t *testing.T) {
 	}
 }
 
-func TestFollowerWhoseSessionIsLostBeginsAnother(t *testing.T) {
+func TestFollowerReopensALostFetchSession(t *testing.T) {
 	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour, fetch: replica.FetchSettings{MaxWait: time.Hour, Timeout: time.Hour}})
 	c.topic("t", map[string]string{"min.insync.replicas": "3"}, 1, 2, 3)
 	c.mustCommit(1, "t", 1)
@@ -43,7 +43,7 @@ func TestFollowerWhoseSessionIsLostBeginsAnother(t *testing.T) {
 }
 
 // Small and large batches change lanes all the time, and the connections break with records in flight.
-func TestRecordsInFlightArriveInOrderAcrossCuts(t *testing.T) {
+func TestInFlightRecordsArriveInOrderAcrossDisconnects(t *testing.T) {
 	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour, fetch: replica.FetchSettings{MaxWait: time.Hour, MaxBytes: 100_000}})
 	c.topic("t", map[string]string{"min.insync.replicas": "3"}, 1, 2, 3)
 	for i := range 300 {
@@ -79,7 +79,7 @@ func (n *testNode) gauge(name string, of metadata.BrokerID) float64 {
 	return -1
 }
 
-func TestLagOfFollowersIsShown(t *testing.T) {
+func TestFollowerLagIsReported(t *testing.T) {
 	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour})
 	c.topic("t", nil, 1, 2, 3)
 	c.mustCommit(1, "t", 10)
@@ -113,7 +113,7 @@ func TestLagOfAFollowerThatNeverFetchedCountsFromTheElection(t *testing.T) {
 	}
 }
 
-func TestFollowerCutsWhatTheNewLeaderNeverHad(t *testing.T) {
+func TestFollowerTruncatesDivergentRecords(t *testing.T) {
 	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour})
 	c.topic("t", nil, 1, 2, 3)
 	c.mustCommit(1, "t", 10)
@@ -139,7 +139,7 @@ func TestFollowerCutsWhatTheNewLeaderNeverHad(t *testing.T) {
 	}
 }
 
-func TestLaggingFollowerLeavesAndJoinsTheInSyncSet(t *testing.T) {
+func TestLaggingFollowerLeavesAndRejoinsTheISR(t *testing.T) {
 	c := newTestCluster(t, 3, clusterOptions{maxLag: 200 * time.Millisecond})
 	c.topic("t", map[string]string{"min.insync.replicas": "2"}, 1, 2, 3)
 	c.mustCommit(1, "t", 1)
@@ -206,7 +206,7 @@ func TestDeleteRecordsWaitsForAllLiveReplicas(t *testing.T) {
 	}
 }
 
-func TestFollowerBeforeTheLeadersStartBeginsAnewThere(t *testing.T) {
+func TestFollowerBelowLeaderLogStartRestartsThere(t *testing.T) {
 	c := newTestCluster(t, 2, clusterOptions{maxLag: 50 * time.Millisecond})
 	c.topic("t", nil, 1, 2)
 	c.mustCommit(1, "t", 10)
@@ -247,7 +247,7 @@ func TestFsyncIsAwaitedOnEveryReplica(t *testing.T) {
 	}
 }
 
-func TestReplicaMovesToAnotherBroker(t *testing.T) {
+func TestReplicaIsReassignedToAnotherBroker(t *testing.T) {
 	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour})
 	c.topic("t", nil, 1, 2)
 	c.mustCommit(1, "t", 10)
@@ -280,7 +280,7 @@ func TestReplicaMovesToAnotherBroker(t *testing.T) {
 }
 
 // What a follower fetches for a topic must not come from, or go to, another topic that had the same name.
-func TestTopicMadeAnewUnderTheSameNameSharesNothing(t *testing.T) {
+func TestRecreatedTopicReplicatesNoOldRecords(t *testing.T) {
 	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour})
 	for i := range 10 {
 		id := c.topic("t", nil, 1, 2, 3)
@@ -299,7 +299,7 @@ func TestTopicMadeAnewUnderTheSameNameSharesNothing(t *testing.T) {
 }
 
 // A follower that comes back has its log up to the checkpointed high watermark and beyond, and the cluster goes on.
-func TestFollowerGoesOnWhereItsLogEnds(t *testing.T) {
+func TestRestartedFollowerResumesAtItsLogEnd(t *testing.T) {
 	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour})
 	c.topic("t", nil, 1, 2, 3)
 	c.mustCommit(1, "t", 10)
@@ -319,7 +319,7 @@ func TestFollowerGoesOnWhereItsLogEnds(t *testing.T) {
 }
 
 // ListOffsets never shows a high watermark going back (KIP-207).
-func TestNewLeaderHidesItsHighWatermarkUntilItReachesTheEpoch(t *testing.T) {
+func TestNewLeaderWithholdsHighWatermarkBelowEpochStart(t *testing.T) {
 	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour})
 	c.topic("t", nil, 1, 2, 3)
 	c.mustCommit(1, "t", 10)
@@ -346,7 +346,7 @@ func TestNewLeaderHidesItsHighWatermarkUntilItReachesTheEpoch(t *testing.T) {
 }
 
 // A leader that finds its log damaged leaves the lead to one that is not, and gets what it lacks from there.
-func TestDamagedLeaderGivesUpAndIsMadeAnew(t *testing.T) {
+func TestLeaderWithCorruptLogResignsAndIsRebuilt(t *testing.T) {
 	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour})
 	c.topic("t", map[string]string{"min.insync.replicas": "2"}, 1, 2, 3)
 	for range 5 {

@@ -9,7 +9,7 @@ import (
 )
 
 // The audit log, the metrics under Kafka's names and Kafka's tools call an API the same.
-func TestKafkasRequestsHaveOneName(t *testing.T) {
+func TestAPINamesMatchKafka(t *testing.T) {
 	for key, row := range permissions {
 		if got := protocol.KafkaName(kmsg.NameForKey(key)); key <= kmsg.MaxKey && got != row.name {
 			t.Errorf("API %d is called %s and %s", key, row.name, got)
@@ -17,7 +17,7 @@ func TestKafkasRequestsHaveOneName(t *testing.T) {
 	}
 }
 
-func TestPrivateRequestsHaveNames(t *testing.T) {
+func TestKctlRequestsHaveNames(t *testing.T) {
 	for label, want := range map[string]string{
 		"Private10070": "KarstDescribeArchive", "Fetch": "Fetch", "Private19999": "Private19999",
 	} {

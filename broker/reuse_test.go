@@ -13,7 +13,7 @@ import (
 
 // The handlers of Produce and Fetch copy a request into pooled state, and answer from there.
 
-func TestReusedProduceKeepsNothing(t *testing.T) {
+func TestPooledProduceLeaksNoState(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 2, nil)
 	r.topic("stamped", 1, map[string]string{"message.timestamp.type": "LogAppendTime"})
@@ -28,7 +28,7 @@ func TestReusedProduceKeepsNothing(t *testing.T) {
 	}, c.jsonRequester)
 }
 
-func TestReusedFetchKeepsNothing(t *testing.T) {
+func TestPooledFetchLeaksNoState(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 3, nil)
 	c := r.dial()

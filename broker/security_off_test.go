@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-func TestACLRequestsAnswerSecurityDisabled(t *testing.T) {
+func TestACLRequestsReturnSecurityDisabled(t *testing.T) {
 	w := dial(t, karsttest.Start(t))
 	describe := &kmsg.DescribeACLsRequest{ResourceType: 1, ResourcePatternType: 1, Operation: 1, PermissionType: 1}
 	add := &kmsg.CreateACLsRequest{Creations: []kmsg.CreateACLsRequestCreation{{
@@ -22,7 +22,7 @@ func TestACLRequestsAnswerSecurityDisabled(t *testing.T) {
 	}
 }
 
-func TestTokenRequestsAnswerTokensDisabled(t *testing.T) {
+func TestTokenRequestsReturnTokensDisabled(t *testing.T) {
 	w := dial(t, karsttest.Start(t))
 	want(t, "create", ask[*kmsg.CreateDelegationTokenResponse](w, 3, kmsg.NewPtrCreateDelegationTokenRequest()).ErrorCode, 61)
 	want(t, "renew", ask[*kmsg.RenewDelegationTokenResponse](w, 2, kmsg.NewPtrRenewDelegationTokenRequest()).ErrorCode, 61)

@@ -28,7 +28,7 @@ func clusterWithTruncatedLeader(t *testing.T) (c *testCluster, committed []byte)
 	return c, c.contents(2, "t")
 }
 
-func TestLeaderBelowAFollowersHighWatermarkHandsOver(t *testing.T) {
+func TestLeaderBelowAFollowersHighWatermarkResigns(t *testing.T) {
 	c, committed := clusterWithTruncatedLeader(t)
 	hold := func(on bool) {
 		c.mu.Lock()
@@ -63,7 +63,7 @@ func TestFollowersOfAnUncleanLeaderTruncateAndCountIt(t *testing.T) {
 	}
 }
 
-func TestInSyncFollowerKeepsItsLogFromALeaderThatBeginsBehindIt(t *testing.T) {
+func TestInSyncFollowerKeepsItsLogIfLeaderStartsPastItsEnd(t *testing.T) {
 	c, committed := clusterWithTruncatedLeader(t)
 	l, _ := c.nodes[1].dirs.Get(tp("t"))
 	if err := l.TruncateFully(int32(c.meta("t").LeaderEpoch), 50); err != nil {

@@ -71,7 +71,7 @@ func (c *client) heartbeatCode() int16 {
 	return c.ask(&kmsg.HeartbeatRequest{Group: "g", MemberID: "m"}).(*kmsg.HeartbeatResponse).ErrorCode
 }
 
-func TestOffsetFetchDoesNotMissAPartitionThatTheCoordinatorLacks(t *testing.T) {
+func TestOffsetFetchHandlesPartitionUnknownToTheCoordinator(t *testing.T) {
 	c := newTestCluster(t, 1, clusterOptions{})
 	c.topic(coordinator.Topic, nil, 1)
 	c.topic("t", nil, 1)
@@ -103,7 +103,7 @@ func TestOffsetFetchDoesNotMissAPartitionThatTheCoordinatorLacks(t *testing.T) {
 	}
 }
 
-func TestUnconfirmedCoordinatorRefusesGroupCalls(t *testing.T) {
+func TestUnconfirmedCoordinatorRejectsGroupRequests(t *testing.T) {
 	testkit.Slow(t)
 	c := newTestCluster(t, 2, clusterOptions{maxLag: time.Hour})
 	c.topic(coordinator.Topic, nil, 1, 2)
@@ -164,7 +164,7 @@ func TestBrokerZeroCanBeThePreferredReplica(t *testing.T) {
 	}
 }
 
-func TestCoordinatorTakesUpALogThatIsOpenedLater(t *testing.T) {
+func TestCoordinatorLoadsALogThatOpensLate(t *testing.T) {
 	c := newTestCluster(t, 0, clusterOptions{})
 	disk := vfs.NewFaulty(vfs.NewMem(1))
 	c.nodes[1] = &testNode{c: c, id: 1, fs: disk, path: "/log"}

@@ -65,7 +65,7 @@ func TestStreamsGroupCreatesItsTopicsAndFencesCommits(t *testing.T) {
 	}
 }
 
-func TestStreamsHeartbeatNamesWhatIsWrong(t *testing.T) {
+func TestStreamsHeartbeatReportsTheCauseOfErrors(t *testing.T) {
 	w := withStreams(t)
 	type request = *kmsg.StreamsGroupHeartbeatRequest
 	for _, c := range []struct {
@@ -157,7 +157,7 @@ func TestGroupDefaultsChangeAtRunTime(t *testing.T) {
 	}
 }
 
-func TestStreamsGroupNeedsRightsOnItsTopics(t *testing.T) {
+func TestStreamsGroupNeedsPermissionsOnItsTopics(t *testing.T) {
 	s := startSecured(t)
 	s.ensureTopic("t")
 	awaitCoordinator(s.admin, "app")

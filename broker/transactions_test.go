@@ -157,7 +157,7 @@ func want(t testing.TB, what string, got, code int16) {
 	}
 }
 
-func TestTransactionOfTheOldProtocol(t *testing.T) {
+func TestTransactionVersion1(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Topic("t", 3))
 	p := newTxnProducer(dial(t, b), "x")
 	want(t, "write before it is added, v9", p.write(9, 0, "no"), 48)
@@ -285,8 +285,8 @@ func TestTransactionsSurviveARestartAtEachStep(t *testing.T) {
 	}
 }
 
-// TestOffsetsOfAGroupThatNobodyAskedFor: the topic of the groups is made for a producer, too.
-func TestOffsetsOfAGroupThatNobodyAskedFor(t *testing.T) {
+// TestTransactionalProducerCreatesTheOffsetsTopic: the topic of the groups is made for a producer, too.
+func TestTransactionalProducerCreatesTheOffsetsTopic(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Topic("t", 1), karsttest.Setting("offsets.topic.num.partitions", "1"))
 	p := newTxnProducer(dial(t, b), "x")
 	req := kmsg.NewPtrAddOffsetsToTxnRequest()
@@ -294,8 +294,8 @@ func TestOffsetsOfAGroupThatNobodyAskedFor(t *testing.T) {
 	testkit.Eventually(t, "the offsets to be in the transaction", func() bool { return ask[*kmsg.AddOffsetsToTxnResponse](p.wire, 3, req).ErrorCode == 0 })
 }
 
-// TestOverdueTransactionIsAborted: its producer finds out, and may go on with a new epoch.
-func TestOverdueTransactionIsAborted(t *testing.T) {
+// TestTimedOutTransactionIsAborted: its producer finds out, and may go on with a new epoch.
+func TestTimedOutTransactionIsAborted(t *testing.T) {
 	// The broker looks for timeouts only after a restart, so that it cannot abort the transaction
 	// before its first record is written.
 	const interval = "transaction.abort.timed.out.transaction.cleanup.interval.ms"
@@ -322,8 +322,8 @@ func TestOverdueTransactionIsAborted(t *testing.T) {
 	}
 }
 
-// TestMarkerEndsATransactionThatSomebodyElseWroteTo: a marker is not refused for ever because of a higher epoch in the log.
-func TestMarkerEndsATransactionThatSomebodyElseWroteTo(t *testing.T) {
+// TestMarkerEndsTransactionDespiteHigherEpochInLog: a marker is not refused for ever because of a higher epoch in the log.
+func TestMarkerEndsTransactionDespiteHigherEpochInLog(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Topic("t", 1))
 	p := newTxnProducer(dial(t, b), "x")
 	want(t, "add", p.add(3, 0)[0], 0)
@@ -388,9 +388,9 @@ func TestTransactionsAreDescribed(t *testing.T) {
 	}
 }
 
-// TestFranzGoCopiesExactlyOnce consumes, transforms and produces with offsets in the transaction, some of which are
+// TestFranzGoProcessesExactlyOnce consumes, transforms and produces with offsets in the transaction, some of which are
 // aborted, with two members whose group rebalances: each input gets into the output once (KIP-98, KIP-447).
-func TestFranzGoCopiesExactlyOnce(t *testing.T) {
+func TestFranzGoProcessesExactlyOnce(t *testing.T) {
 	const n = 600
 	b := withGroups(t, karsttest.Topic("in", 4))
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)

@@ -51,9 +51,9 @@ func seenOffsets(w *wire, group string, stable bool) ([]int64, int16) {
 	return []int64{ps[0].Offset, ps[1].Offset}, ps[0].ErrorCode
 }
 
-// TestOffsetsOfATransaction: until it is decided nobody is given them, and who asks for stable ones has to come again; then
+// TestTransactionalOffsetsCommitAtomically: until it is decided nobody is given them, and who asks for stable ones has to come again; then
 // all of them count, or none, whatever the protocol's version, and if the broker was restarted meanwhile (KIP-98, KIP-447).
-func TestOffsetsOfATransaction(t *testing.T) {
+func TestTransactionalOffsetsCommitAtomically(t *testing.T) {
 	b := withGroups(t, karsttest.OnDisk(t.TempDir()))
 	w := dial(t, b)
 	awaitCoordinator(w, "g")

@@ -106,7 +106,7 @@ func TestAcksRetriesAndAsynchronousSends(t *testing.T) {
 	}
 }
 
-func TestSendTellsWhatWentWrong(t *testing.T) {
+func TestSendReturnsTheCauseOfAFailure(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Setting("auto.create.topics.enable", "false"))
 	p := producer(t, client.ProducerOptions{Bootstrap: b.Bootstrap(), DeliveryTimeout: 500 * time.Millisecond, Retries: -1})
 	if err := p.Send(contextWithTimeout(t), &client.Record{Topic: "missing", Value: []byte("v")}); err == nil {
@@ -184,7 +184,7 @@ func storedCodec(t *testing.T, b *karsttest.Broker, r *client.Record) int8 {
 	return int8(records[0].Attrs.CompressionType())
 }
 
-func TestReadingByOffset(t *testing.T) {
+func TestConsumeFromAnOffsetWithoutAGroup(t *testing.T) {
 	b := karsttest.Start(t, noRebalanceDelay, karsttest.Topic("t", 1))
 	p := producer(t, client.ProducerOptions{Bootstrap: b.Bootstrap()})
 	if err := p.Send(contextWithTimeout(t), numbers("t", 0, 20)...); err != nil {
@@ -203,7 +203,7 @@ func TestReadingByOffset(t *testing.T) {
 	}
 }
 
-func TestRewindByTimeAndToTheEnds(t *testing.T) {
+func TestRewindToTimestampEarliestAndLatest(t *testing.T) {
 	for _, group := range []string{"", "g"} {
 		t.Run("group "+group, func(t *testing.T) { rewind(t, group) })
 	}
@@ -262,7 +262,7 @@ func committed(t *testing.T, b *karsttest.Broker, group string) int64 {
 	return -1
 }
 
-func TestWhenOffsetsAreCommitted(t *testing.T) {
+func TestDeliveryModeDeterminesWhenOffsetsAreCommitted(t *testing.T) {
 	b := karsttest.Start(t, noRebalanceDelay, karsttest.Topic("t", 1))
 	if err := producer(t, client.ProducerOptions{Bootstrap: b.Bootstrap()}).Send(contextWithTimeout(t), numbers("t", 0, 10)...); err != nil {
 		t.Fatal(err)
@@ -336,7 +336,7 @@ func TestRunHandlesAtLeastOnce(t *testing.T) {
 }
 
 // The members of a group share the partitions, and one that leaves hands over without a record lost or seen twice.
-func TestMembersShareAGroup(t *testing.T) {
+func TestGroupMembersSharePartitions(t *testing.T) {
 	b := karsttest.Start(t, noRebalanceDelay, karsttest.Topic("t", 4))
 	p := producer(t, client.ProducerOptions{Bootstrap: b.Bootstrap(), Partitioner: client.RoundRobin()})
 	seen := make(chan string, 400)
@@ -412,7 +412,7 @@ func TestLongPoll(t *testing.T) {
 	}
 }
 
-func TestConsumerOptionsThatContradict(t *testing.T) {
+func TestConflictingConsumerOptionsAreRejected(t *testing.T) {
 	for _, o := range []client.ConsumerOptions{
 		{Topics: []string{"t"}},
 		{Bootstrap: []string{"localhost:1"}},

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-func TestAnOutageIsReportedLateAndRarely(t *testing.T) {
+func TestOutageReportsAreDelayedAndRateLimited(t *testing.T) {
 	var o outage
 	var reports []time.Duration
 	for second := range int64(70) {

@@ -83,7 +83,7 @@ func TestConsumerBeyondTheEndOfTheLogSkipsNothing(t *testing.T) {
 	}
 }
 
-func TestAnOffsetOutOfRangeCanBeAnError(t *testing.T) {
+func TestFailOutOfRangeReturnsOffsetOutOfRange(t *testing.T) {
 	for name, o := range map[string]client.ConsumerOptions{
 		"option":          {FailOutOfRange: true},
 		"committed start": {FailOutOfRange: true, Extra: []kgo.Opt{kgo.ConsumeStartOffset(kgo.NewOffset().AtCommitted())}},

@@ -43,7 +43,7 @@ func TestSeekAndRewindWorkBeforeTheFirstPoll(t *testing.T) {
 	}
 }
 
-func TestRewindToTheEndKeepsAnOpenTransactionWhole(t *testing.T) {
+func TestRewindToLatestStopsAtTheLastStableOffset(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Topic("t", 1))
 	ctx := contextWithTimeout(t)
 	tx, err := kgo.NewClient(kgo.SeedBrokers(b.Bootstrap()...), kgo.TransactionalID("tx"))
@@ -95,7 +95,7 @@ func TestConsumerSkipsAbortedRecordsByDefault(t *testing.T) {
 	}
 }
 
-func TestRunOutlivesBeingDropped(t *testing.T) {
+func TestRunContinuesAfterRemovalFromTheGroup(t *testing.T) {
 	for _, delivery := range []client.Delivery{client.AtLeastOnce, client.AtMostOnce} {
 		b := karsttest.Start(t, noRebalanceDelay, karsttest.Topic("t", 1))
 		p := producer(t, client.ProducerOptions{Bootstrap: b.Bootstrap()})

@@ -52,7 +52,7 @@ func TestSendWaitsForABrokerBehindAProxy(t *testing.T) {
 	}
 }
 
-func TestATimeoutNamesClosedConnections(t *testing.T) {
+func TestTimeoutErrorReportsClosedConnections(t *testing.T) {
 	t.Parallel()
 	pair := certstest.NewCA("ca").Issue("broker")
 	b := certstest.Must(karst.New(karst.Config{
@@ -97,7 +97,7 @@ func (c mutedConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-func TestATimeoutDoesNotNameAResolvedError(t *testing.T) {
+func TestTimeoutErrorOmitsAResolvedCause(t *testing.T) {
 	t.Parallel()
 	b := karsttest.Start(t, karsttest.Setting("auto.create.topics.enable", "false"))
 	var muted atomic.Bool

@@ -134,7 +134,7 @@ func TestARollingRestartIsNotReported(t *testing.T) {
 	}
 }
 
-func TestSendNamesTheCauseOfATimeout(t *testing.T) {
+func TestSendReportsTheCauseOfATimeout(t *testing.T) {
 	t.Parallel()
 	b := karsttest.Start(t, karsttest.Setting("auto.create.topics.enable", "false"))
 	cluster := karsttest.StartCluster(t, 3, karsttest.Topic("t", 1, "min.insync.replicas=3"))

@@ -102,7 +102,7 @@ func retention(name, ms string) controller.ConfigChange {
 	}
 }
 
-func TestRegisterFormsTheClusterOnce(t *testing.T) {
+func TestRegisterSetsClusterIDOnce(t *testing.T) {
 	dir := t.TempDir()
 	r := registered(t, dir, Options{})
 	id := r.Image().ClusterID()
@@ -131,14 +131,14 @@ func TestRegisterFormsTheClusterOnce(t *testing.T) {
 	}
 }
 
-func TestClusterTakesTheGivenID(t *testing.T) {
+func TestClusterUsesConfiguredID(t *testing.T) {
 	r := registered(t, "", Options{ClusterID: uuid.UUID{5}})
 	if r.Image().ClusterID() != (uuid.UUID{5}) {
 		t.Errorf("cluster %s", r.Image().ClusterID())
 	}
 }
 
-func TestCreateTopicsAnswersEach(t *testing.T) {
+func TestCreateTopicsReturnsResultPerTopic(t *testing.T) {
 	r := registered(t, "", Options{})
 	r.create(t, "there", "a.b")
 	withConfig := newTopic("configured")
@@ -174,7 +174,7 @@ func TestCreateTopicsAnswersEach(t *testing.T) {
 	}
 }
 
-func TestDeleteTopicsAnswersEach(t *testing.T) {
+func TestDeleteTopicsReturnsResultPerTopic(t *testing.T) {
 	r := registered(t, "", Options{})
 	ids := r.create(t, "a", "b", "c")
 	errs := r.DeleteTopics(context.Background(), []uuid.UUID{ids[0].ID, {8}, ids[1].ID, ids[1].ID})
@@ -187,7 +187,7 @@ func TestDeleteTopicsAnswersEach(t *testing.T) {
 	}
 }
 
-func TestCreatePartitionsAnswersEach(t *testing.T) {
+func TestCreatePartitionsReturnsResultPerTopic(t *testing.T) {
 	r := registered(t, "", Options{})
 	r.create(t, "a", "b", "c")
 	ask := []controller.NewPartitions{
@@ -212,7 +212,7 @@ func TestCreatePartitionsAnswersEach(t *testing.T) {
 	}
 }
 
-func TestAlterConfigsAnswersEach(t *testing.T) {
+func TestAlterConfigsReturnsResultPerResource(t *testing.T) {
 	r := registered(t, "", Options{})
 	r.create(t, "a", "b", "c")
 	ask := []controller.ConfigChange{
@@ -240,8 +240,8 @@ func TestAlterConfigsAnswersEach(t *testing.T) {
 	}
 }
 
-// TestConcurrentAppendsAreAllThere: each is decided on the outcome of another one, or decided again.
-func TestConcurrentAppendsAreAllThere(t *testing.T) {
+// TestConcurrentConfigAppendsAreAllApplied: each is decided on the outcome of another one, or decided again.
+func TestConcurrentConfigAppendsAreAllApplied(t *testing.T) {
 	r := registered(t, "", Options{})
 	r.create(t, "t")
 	change := func(i int) controller.ConfigChange {
@@ -291,7 +291,7 @@ func TestAutoCreate(t *testing.T) {
 	}
 }
 
-func TestAutoCreateIsBounded(t *testing.T) {
+func TestAutoCreateQueueIsBounded(t *testing.T) {
 	registry := prometheus.NewRegistry()
 	q, err := quorum.Open(quorum.Options{LocalID: 1})
 	if err != nil {
@@ -319,7 +319,7 @@ func TestAutoCreateIsBounded(t *testing.T) {
 	}
 }
 
-func TestProducerIDsAreNeverTheSame(t *testing.T) {
+func TestProducerIDsAreUnique(t *testing.T) {
 	dir := t.TempDir()
 	var mu sync.Mutex
 	seen := map[int64]bool{}
@@ -347,8 +347,8 @@ func TestProducerIDsAreNeverTheSame(t *testing.T) {
 	}
 }
 
-// TestProducerIDsAreThereBeforeTheyAreNeeded: who asks slowly never waits for the metadata log.
-func TestProducerIDsAreThereBeforeTheyAreNeeded(t *testing.T) {
+// TestProducerIDBlocksArePrefetched: who asks slowly never waits for the metadata log.
+func TestProducerIDBlocksArePrefetched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := registered(t, "", Options{})
 		for range 3 * producerIDBlock {
@@ -372,9 +372,9 @@ func TestProducerIDNeedsARegisteredBroker(t *testing.T) {
 	}
 }
 
-// TestLostAnswersAreRecognised: the first attempt came through, its answer did not; the second one is refused by its
+// TestRetryAfterLostResponseSucceeds: the first attempt came through, its answer did not; the second one is refused by its
 // precondition, and that is success.
-func TestLostAnswersAreRecognised(t *testing.T) {
+func TestRetryAfterLostResponseSucceeds(t *testing.T) {
 	r := registered(t, "", Options{})
 	old := r.create(t, "old")[0]
 	ctx := context.Background()
@@ -402,7 +402,7 @@ func TestLostAnswersAreRecognised(t *testing.T) {
 	}
 }
 
-func TestStoppedQuorumIsSaidAtOnce(t *testing.T) {
+func TestStoppedQuorumFailsImmediately(t *testing.T) {
 	r := registered(t, "", Options{})
 	r.stop()
 	res := r.CreateTopics(context.Background(), []controller.NewTopic{newTopic("t")}, CreateOptions{})[0]
@@ -411,7 +411,7 @@ func TestStoppedQuorumIsSaidAtOnce(t *testing.T) {
 	}
 }
 
-func TestFarthestBehindInTheMetadataLog(t *testing.T) {
+func TestFarthestBehindFindsLargestMetadataLag(t *testing.T) {
 	im := metadata.Empty()
 	for id := metadata.BrokerID(1); id <= 5; id++ {
 		var err error

@@ -146,7 +146,7 @@ func TestOnlyAnAppliedFenceIsLogged(t *testing.T) {
 	})
 }
 
-func TestLostRackIsFencedInOneEntry(t *testing.T) {
+func TestFailedRackIsFencedInOneEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		partitions := [][]metadata.BrokerID{{3, 4, 2}, {4, 1, 2}, {2, 5, 1}}
 		r := registered(t, "", Options{Peers: hungPeers{}})

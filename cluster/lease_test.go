@@ -28,7 +28,7 @@ func (h *fakeClock) lease(beat bool) *Lease {
 
 func valid(l *Lease) bool { return l.Resumed().IsZero() }
 
-func TestStandstillEndsTheLease(t *testing.T) {
+func TestProcessPauseRevokesLease(t *testing.T) {
 	var h fakeClock
 	h.now.Store(1)
 	l := h.lease(true)
@@ -57,8 +57,8 @@ func TestStandstillEndsTheLease(t *testing.T) {
 	}
 }
 
-// TestStandstillWhileTheTimeIsNoted: the process stops after it has looked at the clock and before it has written that down.
-func TestStandstillWhileTheTimeIsNoted(t *testing.T) {
+// TestPauseWhileRecordingTickIsDetected: the process stops after it has looked at the clock and before it has written that down.
+func TestPauseWhileRecordingTickIsDetected(t *testing.T) {
 	var h fakeClock
 	h.now.Store(1)
 	l := h.lease(true)
@@ -78,8 +78,8 @@ func TestStandstillWhileTheTimeIsNoted(t *testing.T) {
 	}
 }
 
-// TestStandstillIsNoticedByWhoeverLooksFirst: also by the beat, when nothing is appended at that moment.
-func TestStandstillIsNoticedByWhoeverLooksFirst(t *testing.T) {
+// TestPauseIsDetectedByFirstClockReader: also by the beat, when nothing is appended at that moment.
+func TestPauseIsDetectedByFirstClockReader(t *testing.T) {
 	var h fakeClock
 	l := h.lease(true)
 	h.advance(30 * time.Second)
@@ -128,7 +128,7 @@ func TestLeaseIsRenewedByTheController(t *testing.T) {
 	}
 }
 
-func TestPauseDuringTheBarrierNeedsAnother(t *testing.T) {
+func TestPauseDuringRenewalRequiresAnotherRenewal(t *testing.T) {
 	var h fakeClock
 	l := h.lease(true)
 	h.advance(time.Second)

@@ -8,7 +8,7 @@ import (
 )
 
 // A broker whose metadata differs stops only after a third broker has agreed with the controller.
-func TestBrokerIsOutvotedOnlyByAThirdOne(t *testing.T) {
+func TestChecksumMismatchNeedsThirdBrokerToDecide(t *testing.T) {
 	s := newLiveness(time.Time{})
 	for i, step := range []struct {
 		broker         metadata.BrokerID

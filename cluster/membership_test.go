@@ -8,7 +8,7 @@ import (
 )
 
 // The test takes Register's steps itself, with a fence between the command and its record.
-func TestAFenceThatOvertakesTheRegistrationIsAnswered(t *testing.T) {
+func TestBrokerFencedDuringRegisterRegistersAgain(t *testing.T) {
 	s := startCluster(t, 3)
 	leader := s.leader()
 	old := s.other(leader)

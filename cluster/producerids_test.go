@@ -3,7 +3,7 @@ package cluster
 import "testing"
 
 // Any broker may move the counter, so the rule for old blocks depends on the image alone.
-func TestSkippedProducerIDsAreNotGivenOut(t *testing.T) {
+func TestSkippedProducerIDsAreNotAssigned(t *testing.T) {
 	r := registered(t, "", Options{})
 	for range producerIDsLow + 1 { // the next block is loaded too
 		if _, err := r.ProducerID(t.Context()); err != nil {
@@ -21,7 +21,7 @@ func TestSkippedProducerIDsAreNotGivenOut(t *testing.T) {
 
 // An import that was killed has moved the counter part of the way, and the next start takes a block
 // from there.
-func TestASecondSkipDropsTheBlockOfTheFirst(t *testing.T) {
+func TestResumedProducerIDSkipDiscardsCurrentBlock(t *testing.T) {
 	r := registered(t, "", Options{})
 	for _, next := range []int64{ProducerIDGap / 2, ProducerIDGap} {
 		if err := SkipProducerIDs(t.Context(), r.Member, next); err != nil {

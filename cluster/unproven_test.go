@@ -8,8 +8,8 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// TestLongestLogLeadsWhenNobodyHasProof: power failed everywhere.
-func TestLongestLogLeadsWhenNobodyHasProof(t *testing.T) {
+// TestLongestLogIsElectedWhenNoLogIsKnownComplete: power failed everywhere.
+func TestLongestLogIsElectedWhenNoLogIsKnownComplete(t *testing.T) {
 	s := startCluster(t, 3)
 	s.topic(s.members[0], all...)
 	for _, m := range s.members { // before any of them is asked
@@ -52,9 +52,9 @@ func (s *testCluster) registerUnverified() {
 	}
 }
 
-// TestBrokerThatHangsIsFencedWhileItIsAsked: after a power cut, one hangs that is to say how long its logs are. The
+// TestBrokerThatHangsDuringLogEndQueryIsFenced: after a power cut, one hangs that is to say how long its logs are. The
 // controller goes on looking who lives meanwhile.
-func TestBrokerThatHangsIsFencedWhileItIsAsked(t *testing.T) {
+func TestBrokerThatHangsDuringLogEndQueryIsFenced(t *testing.T) {
 	s := startCluster(t, 3)
 	s.topic(s.members[0], all...)
 	victim := s.other(s.leader())
@@ -68,7 +68,7 @@ func TestBrokerThatHangsIsFencedWhileItIsAsked(t *testing.T) {
 	s.until(s.other(victim), "it fenced", func(im *metadata.Image) bool { return fenced(im, victim.id) })
 }
 
-func TestDamagedLogDoesNotHoldUpTheElection(t *testing.T) {
+func TestCorruptLogDoesNotBlockElection(t *testing.T) {
 	s := startCluster(t, 3)
 	s.topic(s.members[0], all[0])
 	corrupt := s.other(s.leader())

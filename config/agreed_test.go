@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestTheLongestLifeIsInForceOnBothBrokers(t *testing.T) {
+func TestLongestRetentionAppliesOnAllBrokers(t *testing.T) {
 	pairs := func(text string) map[string]string {
 		m := map[string]string{}
 		for pair := range strings.FieldsSeq(text) {
@@ -53,7 +53,7 @@ func TestTheLongestLifeIsInForceOnBothBrokers(t *testing.T) {
 	}
 }
 
-func TestOneBrokerWithoutAnOptionKeepsItUnset(t *testing.T) {
+func TestOptionStaysUnsetUnlessAllBrokersSetIt(t *testing.T) {
 	const name = "offsets.retention.minutes"
 	set := map[string]string{name: "10080"}
 	for _, own := range []map[string]string{nil, set} {

@@ -18,7 +18,7 @@ func pairs(text string) map[string]string {
 
 const tiered, withStore = "remote.storage.enable=TRUE ", "karst.store=file:///store "
 
-func TestTopicSettingsForTheStoreAreCheckedAsInKafka(t *testing.T) {
+func TestTieredStorageSettingsAreValidatedAsInKafka(t *testing.T) {
 	for _, c := range []struct{ static, topic, want string }{
 		{"", tiered, "Tiered Storage functionality is disabled in the broker"},
 		{"", "karst.backup=true", "karst.backup=true requires an object store"},
@@ -45,7 +45,7 @@ func TestTopicSettingsForTheStoreAreCheckedAsInKafka(t *testing.T) {
 	}
 }
 
-func TestATieredTopicResolvesWhatItInherits(t *testing.T) {
+func TestTieredTopicResolvesInheritedSettings(t *testing.T) {
 	const week = 7 * 24 * time.Hour
 	for _, c := range []struct {
 		defaults, topic string
@@ -73,7 +73,7 @@ func TestATieredTopicResolvesWhatItInherits(t *testing.T) {
 	}
 }
 
-func TestTieringIsTurnedOffOnlyWithItsRecords(t *testing.T) {
+func TestDisablingTieringRequiresDeleteOnDisable(t *testing.T) {
 	for after, allowed := range map[string]bool{
 		tiered: true, "": false, "remote.storage.enable=false": false, "remote.log.delete.on.disable=true": true,
 	} {
@@ -83,7 +83,7 @@ func TestTieringIsTurnedOffOnlyWithItsRecords(t *testing.T) {
 	}
 }
 
-func TestLocationsOfStores(t *testing.T) {
+func TestParseStoreLocation(t *testing.T) {
 	for text, want := range map[string]string{
 		"s3://acme": "{acme }", "s3://acme/a/b c/": "{acme a/b c}", "file:///mnt//a%20@/": "{ /mnt/a%20@}",
 		"/mnt/a": "file:///mnt/a", "file://mnt/a": "absolute path",

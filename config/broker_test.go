@@ -206,7 +206,7 @@ func settings(s string) map[string]string {
 	return out
 }
 
-func TestParseBrokerRefuses(t *testing.T) {
+func TestParseBrokerRejectsInvalidSettings(t *testing.T) {
 	for _, c := range []struct{ static, want string }{
 		{"authorizer.class.name=com.acme.Rules", "authorizer.class.name: Karst cannot run the Java class com.acme.Rules"},
 		{"karst.audit.log=true", "karst.audit.log: expected a path, stderr or off"},
@@ -237,7 +237,7 @@ func TestParseBrokerRefuses(t *testing.T) {
 	}
 }
 
-func TestResolveBrokerTakesDynamicSettings(t *testing.T) {
+func TestResolveBrokerAppliesDynamicSettings(t *testing.T) {
 	b, _, err := ResolveBroker(Layers{
 		Static:         map[string]string{"max.connections": "10", "listeners": "127.0.0.1:1"},
 		ClusterDefault: map[string]string{"max.connections": "20", "karst.disk.stall.ms": "1s"},

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestRowMustSayHowItsSettingTravels(t *testing.T) {
+func TestOptionRowRequiresACarryPolicy(t *testing.T) {
 	for columns, valid := range map[string]bool{
 		"own\t-": true, "site\tlower: it hurts": true, "site\t3: it hurts": true,
 		"-\t-": false, "keep\t-": false, "site\tless: it hurts": false, "site\tlower": false,
@@ -17,7 +17,7 @@ func TestRowMustSayHowItsSettingTravels(t *testing.T) {
 	}
 }
 
-func TestWeakerValuesHaveTheirHarm(t *testing.T) {
+func TestWeakeningEffectDescribesWeakerValues(t *testing.T) {
 	for _, c := range [][3]string{
 		{"karst.durability", "cache", "fsync"}, {"flush.ms", "1s", "999"}, {"min.insync.replicas", "2", "10"},
 	} {

@@ -44,7 +44,7 @@ func TestAssignorPluginsAreReportedAndSkipped(t *testing.T) {
 	}
 }
 
-func TestGroupSettingsThatCannotWorkAreRefused(t *testing.T) {
+func TestInvalidGroupSettingsAreRejected(t *testing.T) {
 	for name, value := range map[string]string{"errors.deadletterqueue.topic.name": "__consumer_offsets", "streams.assignor.name": "mine"} {
 		if CheckGroup(Layers{}, map[string]string{name: value}) == nil {
 			t.Errorf("%s=%s is accepted", name, value)

@@ -213,43 +213,43 @@ var testedElsewhere = map[string]string{
 	"karst.bootstrap":                               "TestBootstrapAndJoin",
 	"karst.bootstrap.expect":                        "TestBootstrapAndJoin",
 	"karst.cluster.addr":                            "TestBootstrapAndJoin",
-	"karst.cluster.name":                            "TestOtherLabelsAndKeysAreNotHeard",
+	"karst.cluster.name":                            "TestMembersWithOtherLabelOrKeyAreIgnored",
 	"karst.cluster.tls":                             "TestRollingChangeToSASLSSL",
-	"karst.console":                                 "TestConsoleOpensNothingUnasked",
-	"karst.console.records":                         "TestConsoleOpensNothingUnasked",
-	"karst.console.write":                           "TestConsoleOpensNothingUnasked",
-	"karst.findings.interval.ms":                    "TestTheTimerExaminesOnDutyAndPausesByCost",
-	"karst.http.hosts":                              "TestConsoleOpensNothingUnasked",
-	"karst.metrics.public":                          "TestMetricsNeedALoginBeyondLoopback",
-	"karst.cluster.tls.ca":                          "TestBrokersAmongThemselvesAreProtected",
-	"karst.cluster.tls.cert":                        "TestBrokersAmongThemselvesAreProtected",
-	"karst.cluster.tls.key":                         "TestBrokersAmongThemselvesAreProtected",
+	"karst.console":                                 "TestPagesRecordsAndChangesAreExposedOnlyAsConfigured",
+	"karst.console.records":                         "TestPagesRecordsAndChangesAreExposedOnlyAsConfigured",
+	"karst.console.write":                           "TestPagesRecordsAndChangesAreExposedOnlyAsConfigured",
+	"karst.findings.interval.ms":                    "TestTimerChecksOnlyWhileActiveAndBacksOffByCost",
+	"karst.http.hosts":                              "TestPagesRecordsAndChangesAreExposedOnlyAsConfigured",
+	"karst.metrics.public":                          "TestMetricsRequireAuthenticationOnNonLoopbackAddress",
+	"karst.cluster.tls.ca":                          "TestInterBrokerTrafficIsProtected",
+	"karst.cluster.tls.cert":                        "TestInterBrokerTrafficIsProtected",
+	"karst.cluster.tls.key":                         "TestInterBrokerTrafficIsProtected",
 	"karst.gossip.addr":                             "TestBootstrapAndJoin",
-	"karst.gossip.key.file":                         "TestBrokersAmongThemselvesAreProtected",
+	"karst.gossip.key.file":                         "TestInterBrokerTrafficIsProtected",
 	"karst.import":                                  "TestImportServesWhatKafkaWrote",
-	"karst.import.accept.loss":                      "TestImportRefusesMissingPartitions",
-	"karst.metadata.stall.ms":                       "TestStallLimitEndsTheNode",
+	"karst.import.accept.loss":                      "TestImportRejectsMissingPartitions",
+	"karst.metadata.stall.ms":                       "TestExceedingStallLimitStopsTheNode",
 	"karst.join":                                    "TestBootstrapAndJoin",
 	"listener.security.protocol.map":                "TestParseBrokerListeners",
 	"log.dir":                                       "TestParseBrokerDirectories",
-	"log.cleaner.threads":                           "TestCleanerWorksThroughTheLogs",
+	"log.cleaner.threads":                           "TestCleanerCompactsDirtyLogsAndSkipsCorruptOnes",
 	"log.flush.offset.checkpoint.interval.ms":       "TestCheckpointsAreWrittenWhenTheyChanged",
 	"max.incremental.fetch.session.cache.slots":     "TestSessionCacheIsBounded",
-	"num.recovery.threads.per.data.dir":             "TestRecoveryIsBounded",
-	"offsets.commit.timeout.ms":                     "TestCommitThatIsNotReplicatedInTimeIsGivenUp",
+	"num.recovery.threads.per.data.dir":             "TestRecoveryConcurrencyIsBounded",
+	"offsets.commit.timeout.ms":                     "TestUnreplicatedCommitTimesOut",
 	"offsets.load.buffer.size":                      "TestLoadReadsBatchesLargerThanItsBuffer",
-	"offsets.retention.check.interval.ms":           "TestOffsetsExpireAndTheGroupWithThem",
-	"offsets.retention.minutes":                     "TestOffsetsExpireAndTheGroupWithThem",
-	"producer.id.expiration.ms":                     "TestProducersExpireByTimeAlone",
-	"replica.fetch.backoff.ms":                      "TestPausesAfterAFailedFetchGrowToTheirBound",
-	"replica.fetch.max.bytes":                       "TestFollowersFetchAsTheyAreSet",
-	"replica.fetch.min.bytes":                       "TestFollowersFetchAsTheyAreSet",
-	"replica.fetch.response.max.bytes":              "TestFollowersFetchAsTheyAreSet",
-	"replica.fetch.wait.max.ms":                     "TestFollowersFetchAsTheyAreSet",
+	"offsets.retention.check.interval.ms":           "TestGroupIsDeletedWhenItsOffsetsExpire",
+	"offsets.retention.minutes":                     "TestGroupIsDeletedWhenItsOffsetsExpire",
+	"producer.id.expiration.ms":                     "TestProducersExpireByWallClock",
+	"replica.fetch.backoff.ms":                      "TestFetchBackoffGrowsToMaximum",
+	"replica.fetch.max.bytes":                       "TestFollowerFetchesUseConfiguredSettings",
+	"replica.fetch.min.bytes":                       "TestFollowerFetchesUseConfiguredSettings",
+	"replica.fetch.response.max.bytes":              "TestFollowerFetchesUseConfiguredSettings",
+	"replica.fetch.wait.max.ms":                     "TestFollowerFetchesUseConfiguredSettings",
 	"replica.high.watermark.checkpoint.interval.ms": "TestCheckpointsAreWrittenWhenTheyChanged",
 	"replica.lag.time.max.ms":                       "TestLeader",
 	"replica.selector.class":                        "TestConsumersReadInTheirRack",
-	"replica.socket.timeout.ms":                     "TestFollowersFetchAsTheyAreSet",
+	"replica.socket.timeout.ms":                     "TestFollowerFetchesUseConfiguredSettings",
 }
 
 // dynamicUpdateTests are the settings of a broker that may be changed while it runs, save the defaults of topics, and the test in
@@ -259,34 +259,34 @@ var dynamicUpdateTests = map[string]string{
 	"follower.replication.throttled.rate":            "TestThrottledReplicaWaitsAndTheOthersDoNot",
 	"karst.delete.grace":                             "TestDeletedTopicExpires",
 	"karst.disk.reserve":                             "TestSettingsOfTheBrokerTakeEffect",
-	"karst.disk.stall.ms":                            "TestStallLimitIsChangedAtRunTime",
-	"karst.metadata.stall.ms":                        "TestStallLimitEndsTheNode",
+	"karst.disk.stall.ms":                            "TestDiskStallLimitIsDynamic",
+	"karst.metadata.stall.ms":                        "TestExceedingStallLimitStopsTheNode",
 	"karst.flush.interval.ms":                        "TestFlushIntervalIsChangedAtRunTime",
-	"karst.replay.bytes.per.second":                  "TestLimitOnReplaysIsNamedAndCanBeLifted",
-	"karst.page.cache.window.bytes":                  "TestFastLogGivesWayInThePageWindow",
+	"karst.replay.bytes.per.second":                  "TestReplayRateLimitIsReportedAndCanBeLifted",
+	"karst.page.cache.window.bytes":                  "TestFastestLogIsEvictedFromThePageCacheFirst",
 	"leader.replication.throttled.rate":              "TestThrottledReplicaWaitsAndTheOthersDoNot",
-	"mirror.replication.throttled.rate":              "TestThrottleHoldsTheCopyBackUntilItIsLifted",
-	"log.cleaner.backoff.ms":                         "TestCleanerIsSetAtRunTime",
-	"log.cleaner.dedupe.buffer.size":                 "TestCleanerHasRoomForSoManyKeys",
-	"log.cleaner.io.buffer.load.factor":              "TestCleanerHasRoomForSoManyKeys",
+	"mirror.replication.throttled.rate":              "TestThrottleLimitsMirroringUntilItIsLifted",
+	"log.cleaner.backoff.ms":                         "TestLogCleanerSettingsAreDynamic",
+	"log.cleaner.dedupe.buffer.size":                 "TestDedupeBufferLimitsKeysPerCompactionPass",
+	"log.cleaner.io.buffer.load.factor":              "TestDedupeBufferLimitsKeysPerCompactionPass",
 	"log.cleaner.io.max.bytes.per.second":            "TestCleanerIsThrottled",
-	"log.cleaner.threads":                            "TestCleanerIsSetAtRunTime",
+	"log.cleaner.threads":                            "TestLogCleanerSettingsAreDynamic",
 	"max.connection.creation.rate":                   "TestConnectionRates",
 	"max.connections":                                "TestSettingsOfTheBrokerTakeEffect",
 	"max.connections.per.ip":                         "TestSettingsOfTheBrokerTakeEffect",
 	"max.connections.per.ip.overrides":               "TestSettingsOfTheBrokerTakeEffect",
-	"num.recovery.threads.per.data.dir":              "TestSettingsOfRunTimeCountAtTheNextStart",
+	"num.recovery.threads.per.data.dir":              "TestDynamicSettingsApplyAfterRestart",
 	"producer.id.expiration.ms":                      "TestSettingsOfTheBrokerTakeEffect",
-	"replica.alter.log.dirs.io.max.bytes.per.second": "TestMoveKeepsToItsRate",
+	"replica.alter.log.dirs.io.max.bytes.per.second": "TestMoveRespectsItsRateLimit",
 	"transaction.partition.verification.enable":      "TestVerificationOfTransactionsIsSwitchedOff",
 
-	AcceptedFindings:               "TestAcceptedRefusalsAreShownAndRaiseNothing",
-	"karst.impaired.avoid.enable":  "TestSlowControllerIsOnlyNamedUntilTheStepsAreTurnedOn",
-	"karst.balance":                "TestThreeBrokersGrowToFiveByThemselves",
+	AcceptedFindings:               "TestAcceptedClientErrorsAreShownButRaiseNoAlert",
+	"karst.impaired.avoid.enable":  "TestSlowControllerIsOnlyReportedUntilAvoidanceIsEnabled",
+	"karst.balance":                "TestAutomaticRebalanceFromThreeBrokersToFive",
 	"karst.json.confluent":         "TestTopicOfAnotherRegistryIsAdoptedAfterAnUpgrade",
-	"karst.balance.dead.ms":        "TestBalancingOutlastsKillsAndReplacesADeadBroker",
-	"karst.balance.interval.ms":    "TestThreeBrokersGrowToFiveByThemselves",
-	"karst.balance.throttle.bytes": "TestBalancingOutlastsKillsAndReplacesADeadBroker",
+	"karst.balance.dead.ms":        "TestBalancingSurvivesKillsAndReplacesADeadBroker",
+	"karst.balance.interval.ms":    "TestAutomaticRebalanceFromThreeBrokersToFive",
+	"karst.balance.throttle.bytes": "TestBalancingSurvivesKillsAndReplacesADeadBroker",
 
 	MinReplicationFactor: "TestTopicLimitsApplyToEveryRequest",
 	MaxTopicPartitions:   "TestTopicLimitsApplyToEveryRequest",
@@ -294,8 +294,8 @@ var dynamicUpdateTests = map[string]string{
 
 	"karst.backup.interval.ms":                      "TestBackupIntervalAndRetentionChangeAtRunTime",
 	"karst.backup.retention.ms":                     "TestBackupIntervalAndRetentionChangeAtRunTime",
-	"remote.log.manager.copy.max.bytes.per.second":  "TestCopyRateChangesAtRunTime",
-	"remote.log.manager.fetch.max.bytes.per.second": "TestRightsQuotasAndTheRateLimitApplyToArchivedRecords",
+	"remote.log.manager.copy.max.bytes.per.second":  "TestUploadRateLimitChangesAtRunTime",
+	"remote.log.manager.fetch.max.bytes.per.second": "TestACLsQuotasAndTheRateLimitApplyToArchivedRecords",
 
 	"karst.ssl.key.location":         "TestListenerSecurityChangesAtRunTime",
 	"sasl.enabled.mechanisms":        "TestListenerSecurityChangesAtRunTime",
@@ -315,8 +315,8 @@ var dynamicUpdateTests = map[string]string{
 	"ssl.truststore.type":            "TestListenerSecurityChangesAtRunTime",
 }
 
-// TestSettingsThatMayChangeAreSeenToChange: a setting that is said to take effect at run time does, in a test.
-func TestSettingsThatMayChangeAreSeenToChange(t *testing.T) {
+// TestEveryDynamicSettingHasARuntimeTest: a setting that is said to take effect at run time does, in a test.
+func TestEveryDynamicSettingHasARuntimeTest(t *testing.T) {
 	ofTopics := map[string]bool{}
 	for _, o := range Options(ScopeTopic) {
 		for _, s := range o.Synonyms {
@@ -338,8 +338,8 @@ func TestSettingsThatMayChangeAreSeenToChange(t *testing.T) {
 	}
 }
 
-// TestEveryHonouredSettingIsShown: a test outside of this package names it, or is known to show its effect.
-func TestEveryHonouredSettingIsShown(t *testing.T) {
+// TestEveryHonouredSettingHasATest: a test outside of this package names it, or is known to show its effect.
+func TestEveryHonouredSettingHasATest(t *testing.T) {
 	all, outside := allTestSources(t)
 	words := map[string]bool{}
 	for _, w := range strings.FieldsFunc(outside, func(r rune) bool {

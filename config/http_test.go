@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestWhenHTTPSAsksForCertificates(t *testing.T) {
+func TestHTTPSClientCertificateModes(t *testing.T) {
 	const mutual = "listeners=SSL://:1 ssl.client.auth=required ssl.truststore.location=/ca"
 	for sets, want := range map[string]string{
 		"":     "none",
@@ -36,7 +36,7 @@ func TestWhenHTTPSAsksForCertificates(t *testing.T) {
 	}
 }
 
-func TestOriginsAreReadAsBrowsersWriteThem(t *testing.T) {
+func TestOriginsAreNormalizedAsInBrowsers(t *testing.T) {
 	b, _, err := ParseBroker(map[string]string{"karst.http.origins": "HTTP://App.example:80/, https://[::1]:8443"})
 	if err != nil || strings.Join(b.HTTPOrigins, " ") != "http://app.example https://[::1]:8443" {
 		t.Errorf("%+v, %v", b, err)

@@ -111,7 +111,7 @@ func compareBroker(t *testing.T, file string, l Layers, more map[string]string) 
 	}
 }
 
-func TestDescribeConfigsAnswersAsKafkaDoes(t *testing.T) {
+func TestDescribeConfigsMatchesKafka(t *testing.T) {
 	kafka := readDescribed(t, "kafka-broker.tsv")
 	l := Layers{
 		Static:         static(kafka),

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestAddressesOfNotificationsAreCheckedAndNotQuoted(t *testing.T) {
+func TestNotifyURLsAreValidatedAndHiddenInErrors(t *testing.T) {
 	for address, valid := range map[string]bool{
 		"https://chat.test/s3cret?key=a%3D&b=c\n": true, "http://user:s3cret@[::1]:8080": true,
 		"chat.test/s3cret": false, "ftp://chat.test/s3cret": false, "https:///s3cret": false,

@@ -17,7 +17,7 @@ func stored(t *testing.T, s Scope, name, value string) string {
 	return text
 }
 
-func TestZeroOfACommandIsLiteralAndThatOfAReleaseIsNoLimit(t *testing.T) {
+func TestNewZeroIsLiteralAndLegacyZeroIsUnlimited(t *testing.T) {
 	type values = map[string]string
 	const size, bytes, age = "max.message.bytes", "retention.bytes", "retention.ms"
 	const week = 7 * 24 * time.Hour
@@ -60,7 +60,7 @@ func TestZeroOfACommandIsLiteralAndThatOfAReleaseIsNoLimit(t *testing.T) {
 	}
 }
 
-func TestReplacingAllSettingsKeepsTheZeroOfARelease(t *testing.T) {
+func TestReplacingAllSettingsPreservesLegacyZeros(t *testing.T) {
 	after := map[string]string{"max.message.bytes": exactZero, "retention.ms": exactZero, "retention.bytes": exactZero}
 	PreserveLegacyZeros(map[string]string{"max.message.bytes": "0", "retention.ms": "100"}, after)
 	if after["max.message.bytes"] != "0" || after["retention.ms"] != exactZero || after["retention.bytes"] != exactZero {
@@ -68,7 +68,7 @@ func TestReplacingAllSettingsKeepsTheZeroOfARelease(t *testing.T) {
 	}
 }
 
-func TestZeroAndMinusOneOfTheBroker(t *testing.T) {
+func TestZeroAndMinusOneInBrokerSettings(t *testing.T) {
 	b, warnings, err := ParseBroker(map[string]string{
 		"connections.max.idle.ms": "-1", "max.incremental.fetch.session.cache.slots": "0",
 		perIPOption: "0", overridesOption: "127.0.0.1:5", "replica.fetch.wait.max.ms": "0",
@@ -93,7 +93,7 @@ func TestZeroAndMinusOneOfTheBroker(t *testing.T) {
 	}
 }
 
-func TestCapitalMIsRefusedInEveryDuration(t *testing.T) {
+func TestCapitalMIsRejectedInEveryDuration(t *testing.T) {
 	for _, s := range Scopes() {
 		for _, o := range Options(s) {
 			for _, value := range []string{"60M", " 60 M ", "60.0M"} {
@@ -109,7 +109,7 @@ func TestCapitalMIsRefusedInEveryDuration(t *testing.T) {
 	}
 }
 
-func TestGroupSettingsThatKafkaTakes(t *testing.T) {
+func TestGroupSettingsValidInKafkaAreAccepted(t *testing.T) {
 	const reset = "share.auto.offset.reset"
 	set := map[string]string{
 		reset: stored(t, ScopeGroup, reset, "by_duration:pt1h0,5s"), "streams.num.warmup.replicas": "3",

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestMarkOfAStoredValueChangesNothingElse(t *testing.T) {
+func TestOriginSuffixDoesNotChangeAStoredValue(t *testing.T) {
 	check := func(o Option, s StoredValue) {
 		plain := Layers{Topic: map[string]string{o.Name: s.Value}}
 		marked := Layers{Topic: map[string]string{o.Name: s.Text()}}

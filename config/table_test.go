@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestEveryDefaultIsAValueOfItsOption(t *testing.T) {
+func TestEveryDefaultIsValid(t *testing.T) {
 	for _, o := range table().all {
 		if o.Null || o.Treatment == Hidden {
 			continue
@@ -21,7 +21,7 @@ func TestEveryDefaultIsAValueOfItsOption(t *testing.T) {
 	}
 }
 
-func TestTableIsSound(t *testing.T) {
+func TestOptionTableIsConsistent(t *testing.T) {
 	all := table().all
 	if !slices.IsSortedFunc(all, func(a, b Option) int {
 		return max(-1, min(1, (int(a.Scope)-int(b.Scope))*2+strings.Compare(a.Name, b.Name)))

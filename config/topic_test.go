@@ -210,7 +210,7 @@ func TestCheckGroup(t *testing.T) {
 	}
 }
 
-func TestRunTimeSettingsAreAcceptedAtKafkasLevels(t *testing.T) {
+func TestDynamicUpdateModesMatchKafka(t *testing.T) {
 	for _, name := range []string{
 		"leader.replication.throttled.rate", "follower.replication.throttled.rate",
 		"replica.alter.log.dirs.io.max.bytes.per.second", "remote.log.manager.copy.max.bytes.per.second",
@@ -267,7 +267,7 @@ func TestCheckBroker(t *testing.T) {
 	}
 }
 
-func TestReplicationByDefaultFollowsTheBrokers(t *testing.T) {
+func TestDefaultReplicationFactorFollowsBrokerCount(t *testing.T) {
 	for brokers, want := range map[int]string{0: "1", 1: "1", 2: "2", 3: "3", 7: "3"} {
 		l := Layers{Brokers: brokers}
 		v, _ := l.BrokerValue("default.replication.factor")

@@ -135,7 +135,7 @@ func TestDurationsAreStoredAsBareNumbers(t *testing.T) {
 	}
 }
 
-func TestErrorsOfSensitiveOptionsKeepTheValueBack(t *testing.T) {
+func TestErrorsHideSensitiveValues(t *testing.T) {
 	err := &ValueError{Name: "ssl.key.password", Value: "canary", Reason: "Bad", Sensitive: true}
 	if strings.Contains(err.Error(), "canary") {
 		t.Error(err)
@@ -161,7 +161,7 @@ func TestListOperations(t *testing.T) {
 	}
 }
 
-func TestReserve(t *testing.T) {
+func TestParseDiskReserve(t *testing.T) {
 	for _, c := range []struct {
 		value       string
 		total, want int64

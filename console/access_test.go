@@ -42,7 +42,7 @@ func (u user) addUser(b *karsttest.Broker, name, fields string) user {
 	return browser
 }
 
-func TestNoPageCausesADenialOrShowsItsErrorCode(t *testing.T) {
+func TestPagesCauseNoACLDenialsAndShowNoRawErrorCodes(t *testing.T) {
 	testkit.SlowParallel(t)
 	b, ops, client := startSecured(t)
 	var offsets kadm.Offsets
@@ -102,7 +102,7 @@ func TestNoPageCausesADenialOrShowsItsErrorCode(t *testing.T) {
 	}
 }
 
-func TestAccessFormsDoNotSurprise(t *testing.T) {
+func TestUserAndACLFormsHandleAmbiguousNames(t *testing.T) {
 	b, ops, client := startSecured(t)
 	ops.expectResult(400, "/users", "do=Add user&user=*&role=consumer&topic=t", "cannot be named *")
 	ops.addUser(b, "shop", "&role=producer&topic=shop-orders, shop-pay")

@@ -21,7 +21,7 @@ func get(t *testing.T, h http.Handler, path string) (int, string) {
 	return w.Code, w.Body.String()
 }
 
-func TestReadinessFollowsItsReasons(t *testing.T) {
+func TestReadyzFailsWithReasonsWhileNotReady(t *testing.T) {
 	var reasons []string
 	h := Handler(Options{Metrics: promhttp.HandlerFor(prometheus.NewRegistry(), promhttp.HandlerOpts{}), NotReady: func() []string { return reasons }})
 	if code, body := get(t, h, "/readyz"); code != 200 || !strings.Contains(body, `"ready":true`) {
@@ -51,7 +51,7 @@ func denyAll(r *http.Request, _ acl.Operation) (*http.Request, AuthInfo, int) {
 	return r, AuthInfo{}, http.StatusUnauthorized
 }
 
-func TestBrowsersGetNamesOnlyUnderAKnownHost(t *testing.T) {
+func TestBrowsersGetMetricsAndReasonsOnlyUnderAKnownHost(t *testing.T) {
 	const browser, scraper = "Mozilla/5.0", "Prometheus/3.0"
 	public := Options{Loopback: true, Authorize: denyAll, PublicMetrics: true}
 	brokers := func() []string { return []string{"k1"} }
@@ -87,7 +87,7 @@ func TestBrowsersGetNamesOnlyUnderAKnownHost(t *testing.T) {
 
 // A proxy opens neither metrics nor profiles, and a Deny hides a name in both metrics and private
 // answers.
-func TestWhoGetsMetricsProfilesAndReasons(t *testing.T) {
+func TestAccessToMetricsPprofAndReadinessReasons(t *testing.T) {
 	for _, c := range []struct {
 		name              string
 		o                 Options
@@ -120,7 +120,7 @@ func TestWhoGetsMetricsProfilesAndReasons(t *testing.T) {
 	}
 }
 
-func TestReasonsNeedALogin(t *testing.T) {
+func TestReadinessReasonsRequireAuthentication(t *testing.T) {
 	h := Handler(Options{
 		NotReady:  func() []string { return []string{"salaries-0 is offline"} },
 		Authorize: denyAll,

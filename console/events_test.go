@@ -47,7 +47,7 @@ func offsetsAt(topic string, at int64, partitions ...int32) (all kadm.Offsets) {
 	return all
 }
 
-func TestHistoryHasOrdersButNoRoutineOrFailure(t *testing.T) {
+func TestEventHistoryRecordsOnlySuccessfulAdminChanges(t *testing.T) {
 	b := karsttest.Start(t, settings(on, loopback)...)
 	cl, ctx, u := connect(t, b.Bootstrap(), kgo.AllowAutoTopicCreation()), t.Context(), newUser(t, b)
 	admin := kadm.NewClient(cl)
@@ -94,7 +94,7 @@ func TestHistoryHasOrdersButNoRoutineOrFailure(t *testing.T) {
 	u.expect(400, "/events?since=soon", "")
 }
 
-func TestHistoryFollowsTheReadersACLs(t *testing.T) {
+func TestEventHistoryIsFilteredByACLs(t *testing.T) {
 	b := karsttest.Start(t, settings("authorizer.class.name=karst", "allow.everyone.if.no.acl.found=true")...)
 	admin, ctx := kadm.NewClient(connect(t, b.Bootstrap())), t.Context()
 	certstest.Must(admin.CreateTopics(ctx, 1, 1, nil, "open", "t"))
@@ -106,7 +106,7 @@ func TestHistoryFollowsTheReadersACLs(t *testing.T) {
 	}
 }
 
-func TestLongHistoryOfThreeBrokersIsReadWhole(t *testing.T) {
+func TestLongEventHistoryIsReadCompletelyFromThreeBrokers(t *testing.T) {
 	testkit.Slow(t)
 	c := karsttest.StartCluster(t, 3, karsttest.Topic("t", 1))
 	tool := kadm.NewClient(connect(t, c.Bootstrap(), kgo.SoftwareNameAndVersion("kctl", "1")))

@@ -48,7 +48,7 @@ func (u user) awaitMatch(path string, patterns ...string) (body string) {
 }
 
 // The console refuses a retention without a unit, and no link can write its answers.
-func TestSettingsAreShownAndChangedInPeoplesUnits(t *testing.T) {
+func TestSettingsAreShownAndChangedInReadableUnits(t *testing.T) {
 	b := karsttest.Start(t, settings(on, loopback)...)
 	u, admin := newUser(t, b), kadm.NewClient(connect(t, b.Bootstrap()))
 	stored := func(key, want string) {
@@ -85,7 +85,7 @@ func TestSettingsAreShownAndChangedInPeoplesUnits(t *testing.T) {
 	}
 }
 
-func TestTroubleLooksLikeTrouble(t *testing.T) {
+func TestPagesHighlightBrokerAndControllerOutages(t *testing.T) {
 	testkit.Slow(t)
 	examined := settings(on, loopback, "karst.findings.interval.ms=200")
 	c := karsttest.StartCluster(t, 3, append(examined, karsttest.Topic("t", 3))...)
@@ -115,7 +115,7 @@ func TestTroubleLooksLikeTrouble(t *testing.T) {
 	u.await(200, "/topics?format=csv", "\nt,unknown,")
 }
 
-func TestOverviewNamesAGroupThatIsFarBehind(t *testing.T) {
+func TestOverviewHighlightsAGroupWithHighTimeLag(t *testing.T) {
 	fast := settings(on, loopback, "group.initial.rebalance.delay.ms=0")
 	b := karsttest.Start(t, append(fast, karsttest.Topic("t", 1))...)
 	client := connect(t, b.Bootstrap(), kgo.ConsumerGroup("slow"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit())
@@ -127,7 +127,7 @@ func TestOverviewNamesAGroupThatIsFarBehind(t *testing.T) {
 }
 
 // The console's overview, events and Ctrl-K name nothing that the user may not describe.
-func TestAnAddedUserHasItsRightsAndSeesNoMore(t *testing.T) {
+func TestAddedUserHasOnlyThePermissionsOfItsRole(t *testing.T) {
 	b := karsttest.Start(t, append(settings(secured...), settings(
 		"listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT", "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512",
 		"group.initial.rebalance.delay.ms=0", "listener.name.plaintext.plain.sasl.jaas.config="+
@@ -183,7 +183,7 @@ func TestAnAddedUserHasItsRightsAndSeesNoMore(t *testing.T) {
 	}
 }
 
-func TestASettingThatDeletesRecordsAsksFirst(t *testing.T) {
+func TestSettingThatDeletesRecordsRequiresConfirmation(t *testing.T) {
 	b := karsttest.Start(t, append(settings(on, loopback), karsttest.Topic("t", 1))...)
 	u, old := newUser(t, b), &kgo.Record{Topic: "t", Key: []byte("k"), Timestamp: time.Now().Add(-time.Hour)}
 	if err := connect(t, b.Bootstrap()).ProduceSync(t.Context(), old).FirstErr(); err != nil {

@@ -12,7 +12,7 @@ import (
 
 const frequentHealthChecks = "karst.findings.interval.ms=100"
 
-func TestNoPageIsHealthyBeforeTheFirstExamination(t *testing.T) {
+func TestNoPageReportsHealthyBeforeTheFirstHealthCheck(t *testing.T) {
 	t.Parallel()
 	for _, path := range []string{"/", "/topics", "/topic?name=t"} {
 		u := newUser(t, karsttest.Start(t, append(settings(on, loopback), karsttest.Topic("t", 1))...))
@@ -24,7 +24,7 @@ func TestNoPageIsHealthyBeforeTheFirstExamination(t *testing.T) {
 	}
 }
 
-func TestAFirstExportHasTheFindingsAndKeepsThemApart(t *testing.T) {
+func TestFirstExportHasAllFindingsUnmerged(t *testing.T) {
 	t.Parallel()
 	opts := settings(on, loopback, "unclean.leader.election.enable=true")
 	for name := range strings.FieldsSeq("a b c d e") {
@@ -43,7 +43,7 @@ func TestAFirstExportHasTheFindingsAndKeepsThemApart(t *testing.T) {
 	}
 }
 
-func TestPagesShowEachUserTheFindingsOfDoctor(t *testing.T) {
+func TestDoctorFindingsOnPagesAreFilteredByACLs(t *testing.T) {
 	t.Parallel()
 	b := karsttest.Start(t, append(settings(secured...), append(
 		settings(frequentHealthChecks, "transaction.partition.verification.enable=false", "unclean.leader.election.enable=true"),

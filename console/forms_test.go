@@ -129,7 +129,7 @@ func TestAConfirmationAppliesOnlyToWhatWasReviewed(t *testing.T) {
 	g.expectRaw(200, group, deletion+"&confirm=delete", "Group g was deleted")
 }
 
-func TestAMissingPermissionComesBeforeTheQuestion(t *testing.T) {
+func TestMissingPermissionIsReportedBeforeConfirmation(t *testing.T) {
 	t.Parallel()
 	row := permissionRow{permissions: []kmsg.CreateACLsRequestCreation{
 		aclEntry("Describe", "topic", "public"), aclEntry("Describe", "group", "public"),
@@ -149,7 +149,7 @@ func TestAMissingPermissionComesBeforeTheQuestion(t *testing.T) {
 	}
 }
 
-func TestTimesAreReadInTheBrowsersZone(t *testing.T) {
+func TestTimesAreParsedInTheBrowserTimeZone(t *testing.T) {
 	t.Parallel()
 	g := startSkipFixture(t, karsttest.Topic("t", 1))
 	for hour := range 12 {
@@ -200,7 +200,7 @@ func TestResetPreviewShowsWhatKctlShows(t *testing.T) {
 	g.expectRaw(200, reset+"oldest", g.openForm(reset+"oldest", "Reset while running"), "read 1 record again", "!has no members")
 }
 
-func TestAShareGroupNamesItsDeadLetterTopic(t *testing.T) {
+func TestShareGroupPageShowsItsDeadLetterTopic(t *testing.T) {
 	t.Parallel()
 	g := startSkipFixture(t, karsttest.Topic("t", 1), karsttest.Topic("dlq.t", 1))
 	retry(t, func() error {

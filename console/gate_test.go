@@ -2,7 +2,7 @@ package console_test
 
 import "testing"
 
-func TestAPIsTakeTokensButNoCookies(t *testing.T) {
+func TestAPIsAcceptBearerTokensButNotCookies(t *testing.T) {
 	c := startAuthFixture(t)
 	u := c.browser()
 	u.post(200, "/topics", "do=Log in&user=ann&password=canary")

@@ -22,7 +22,7 @@ import (
 	"github.com/karstlog/karst/security/certs/certstest"
 )
 
-func TestARelayedConnectionEndsAtALaterRevocation(t *testing.T) {
+func TestRelayedConnectionIsClosedByALaterRevocation(t *testing.T) {
 	t.Parallel()
 	server := certstest.Must(protocol.NewServer(protocol.ServerOptions{Internal: true}))
 	var revokedAt atomic.Int64
@@ -50,7 +50,7 @@ func TestARelayedConnectionEndsAtALaterRevocation(t *testing.T) {
 	}
 }
 
-func TestUsersCanEndTheirOwnLoginInTheConsole(t *testing.T) {
+func TestUsersCanRevokeTheirOwnCredentials(t *testing.T) {
 	c := startAuthFixture(t)
 	u := c.browser()
 	u.post(200, "/topics", "do=Log in&user=ann&password=canary")
@@ -65,7 +65,7 @@ func TestUsersCanEndTheirOwnLoginInTheConsole(t *testing.T) {
 	c.awaitAuditLines(`"event":"login","allowed":false,"principal":"User:ann".*"/users".*connection ended`)
 }
 
-func TestOneUsersLiveTailsLeaveAShareForOthers(t *testing.T) {
+func TestOneUserCannotTakeAllLiveTailSlots(t *testing.T) {
 	c := startAuthFixture(t)
 	ann := c.browser(c.ca.Issue("ann"))
 	for range 16 {
@@ -77,7 +77,7 @@ func TestOneUsersLiveTailsLeaveAShareForOthers(t *testing.T) {
 	c.browser(c.ca.Issue("ops")).tail()
 }
 
-func TestForgettingARevocationBringsNoSessionBack(t *testing.T) {
+func TestUndoingARevocationRestoresNoSession(t *testing.T) {
 	c := startAuthFixture(t)
 	admin := connect(t, c.broker.Bootstrap(), kgo.SoftwareNameAndVersion("kctl", "test"), kgo.MaxVersions(nil))
 	byPassword, bySignOn := c.browser(), c.browser()

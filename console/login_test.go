@@ -159,7 +159,7 @@ func TestSingleSignOnWithAWrongSecret(t *testing.T) {
 	u.await(401, u.signOn("/", "name=ann"), "the identity provider rejected the authorization code: 400 Bad Request invalid_grant")
 }
 
-func TestSingleSignOnBehindAProxyAndWithoutItsProvider(t *testing.T) {
+func TestSingleSignOnBehindAProxyAndWithTheProviderDown(t *testing.T) {
 	c := startAuthFixture(t, "karst.console.oidc.redirect.url=https://proxy.example/login/callback")
 	u := c.browser()
 	if to := u.location(u.base + "/login/sso"); !strings.Contains(to, "redirect_uri=https%3A%2F%2Fproxy.example%2Flogin") {
@@ -172,7 +172,7 @@ func TestSingleSignOnBehindAProxyAndWithoutItsProvider(t *testing.T) {
 }
 
 // A certificate logs in, and another site cannot send a form with it.
-func TestLoginByCertificate(t *testing.T) {
+func TestClientCertificateAuthentication(t *testing.T) {
 	c := startAuthFixture(t)
 	own := c.ca.Issue("ann")
 	ann, bob := c.browser(own), c.browser(c.ca.Issue("bob"))
@@ -207,7 +207,7 @@ func TestLoginByCertificate(t *testing.T) {
 	}
 }
 
-func TestLoginByToken(t *testing.T) {
+func TestBearerTokenAuthentication(t *testing.T) {
 	c := startAuthFixture(t, "karst.sasl.oauthbearer.max.lifetime.ms=7200000")
 	u, token := c.browser(), c.provider.Token
 	for _, typ := range []string{"JWT", "at+jwt", "application/okta-internal-at+jwt", ""} {
@@ -227,7 +227,7 @@ func TestLoginByToken(t *testing.T) {
 	}
 }
 
-func TestLiveTailEndsWithItsToken(t *testing.T) {
+func TestLiveTailEndsWhenItsTokenExpires(t *testing.T) {
 	testkit.Slow(t)
 	c := startAuthFixture(t)
 	u := c.browser()
@@ -263,7 +263,7 @@ func (c *authFixture) awaitEnd(tail io.Reader) string {
 	return string(text)
 }
 
-func TestRevocationEndsEveryKindOfLogin(t *testing.T) {
+func TestRevocationAppliesToEveryAuthenticationMethod(t *testing.T) {
 	c := startAuthFixture(t)
 	byProvider, byPassword, byCertificate := c.browser(), c.browser(), c.browser(c.ca.Issue("ann"))
 	byProvider.expect(200, byProvider.signOn("/topics", "name=ann"), "")
@@ -324,7 +324,7 @@ func (c *authFixture) revocationList(all ...*certstest.Pair) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: der}))
 }
 
-func TestReadsAndLoginsLeaveAnAuditLine(t *testing.T) {
+func TestReadsAndAuthenticationAreAudited(t *testing.T) {
 	c := startAuthFixture(t)
 	u := c.browser()
 	u.base = strings.Replace(u.base, "//", "//ann:canary@", 1)

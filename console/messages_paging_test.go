@@ -66,7 +66,7 @@ func linkIn(body, text string) string {
 	return ""
 }
 
-func TestListsArePinnedAndPageInBothDirections(t *testing.T) {
+func TestRecordListsKeepTheirOffsetsAndPageInBothDirections(t *testing.T) {
 	t.Parallel()
 	n := startNumberedTopic(t)
 	n.write(290)
@@ -104,7 +104,7 @@ func TestListsArePinnedAndPageInBothDirections(t *testing.T) {
 	}
 }
 
-func TestLaterPagesKeepTheTotalAndHaveTheirOwnCommand(t *testing.T) {
+func TestLaterPagesKeepTheTotalAndShowTheirOwnKctlCommand(t *testing.T) {
 	t.Parallel()
 	n := startNumberedTopic(t)
 	n.write(150)

@@ -136,7 +136,7 @@ func TestAbortedRecordsAreMarked(t *testing.T) {
 		"--isolation read_uncommitted")
 }
 
-func TestNextPageSaysWhatHasBecomeOfItsRecords(t *testing.T) {
+func TestNextPageReportsMissingRecords(t *testing.T) {
 	t.Parallel()
 	b := karsttest.Start(t, append(settings(on, loopback), karsttest.Topic("t", 1))...)
 	u, client := newUser(t, b), connect(t, b.Bootstrap())
@@ -159,7 +159,7 @@ func TestNextPageSaysWhatHasBecomeOfItsRecords(t *testing.T) {
 	}
 }
 
-func TestNextPageRefusesAnotherTopicOfTheSameName(t *testing.T) {
+func TestNextPageRejectsARecreatedTopic(t *testing.T) {
 	t.Parallel()
 	b := karsttest.Start(t, append(settings(on, loopback), karsttest.Topic("t", 1))...)
 	u, admin := newUser(t, b), kadm.NewClient(connect(t, b.Bootstrap()))
@@ -285,7 +285,7 @@ func TestTheConsoleDecodesProtobufWithoutASchemaID(t *testing.T) {
 	u.showsRecords(messages+keys+`&key={"cents":7}`, "Matching records: 1.", "--key-proto-subject 'my orders'")
 }
 
-func TestResendingNeedsTheRightsToReadAndToWrite(t *testing.T) {
+func TestResendRequiresReadAndWritePermissions(t *testing.T) {
 	c := startAuthFixture(t)
 	ops, reader, writer := c.browser(c.ca.Issue("ops")), c.browser(c.ca.Issue("reader")), c.browser(c.ca.Issue("writer"))
 	ops.post(200, messages, "do=Produce&value=secret")

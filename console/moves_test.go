@@ -49,7 +49,7 @@ func TestThrottleFormsChangeTheRunningReassignment(t *testing.T) {
 	u.await(200, "/moves", "No reassignments are in progress.")
 }
 
-func TestDrainSaysWhatItWaitsFor(t *testing.T) {
+func TestDrainReportsWhatBlocksIt(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := karsttest.StartCluster(t, 3, settings(on, loopback)...)
 	u := newUser(t, c.Broker(1))

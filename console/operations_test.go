@@ -34,7 +34,7 @@ func send(t *testing.T, client *kgo.Client, partition int32, value string) {
 	})
 }
 
-func TestConsoleWithABrokerAway(t *testing.T) {
+func TestConsoleWorksWhileABrokerIsDown(t *testing.T) {
 	testkit.Slow(t)
 	c := karsttest.StartCluster(t, 3, settings(on, loopback)...)
 	client, u := connect(t, c.Bootstrap()), newUser(t, c.Broker(1))
@@ -171,7 +171,7 @@ func TestDoctorPageHidesTopicsThatTheUserMayNotDescribe(t *testing.T) {
 	}
 }
 
-func TestConsoleTellsHangingTransactionsFromOpenOnes(t *testing.T) {
+func TestConsoleDistinguishesHangingFromOpenTransactions(t *testing.T) {
 	b := karsttest.Start(t, append(settings(on, loopback, "transaction.partition.verification.enable=false"), karsttest.Topic("t", 1))...)
 	open := connect(t, b.Bootstrap(), kgo.TransactionalID("open"), kgo.TransactionTimeout(10*time.Minute))
 	retry(t, open.BeginTransaction)
@@ -185,7 +185,7 @@ func TestConsoleTellsHangingTransactionsFromOpenOnes(t *testing.T) {
 }
 
 // Together, these groups have more positions than the read model holds at once.
-func TestConsoleMeasuresManyWideGroups(t *testing.T) {
+func TestConsoleMeasuresLagOfManyGroupsWithManyPartitions(t *testing.T) {
 	testkit.Slow(t)
 	const groups = 1010
 	b := karsttest.Start(t, append(settings(on, loopback), karsttest.Topic("t", 500))...)

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/ops/fault"
 )
 
-func TestFaultsOfOperationsGetTheirStatus(t *testing.T) {
+func TestOperationErrorsMapToHTTPStatuses(t *testing.T) {
 	busy := &fault.Error{Kind: fault.Precondition, Text: "busy"}
 	denied := fault.WithMessage(kerr.TopicAuthorizationFailed, "not you")
 	for want, err := range map[string]error{

@@ -103,7 +103,7 @@ const (
 	messages = "/topic/messages?name=t"
 )
 
-func TestConsoleOpensNothingUnasked(t *testing.T) {
+func TestPagesRecordsAndChangesAreExposedOnlyAsConfigured(t *testing.T) {
 	for _, c := range []struct {
 		sets                  []string
 		names, records, write int
@@ -141,7 +141,7 @@ func TestConsoleOpensNothingUnasked(t *testing.T) {
 	u.expect(404, "/topic?name=new", "")
 }
 
-func TestConsolesTombstoneFindsItsKey(t *testing.T) {
+func TestTombstoneIsWrittenToThePartitionOfItsKey(t *testing.T) {
 	b := karsttest.Start(t, append(settings(on, loopback), karsttest.Topic("t", 6))...)
 	u := newUser(t, b)
 	u.post(200, messages, "do=Produce&partition=2&key=u1&value=v")
@@ -210,7 +210,7 @@ var secured = []string{
 	"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 }
 
-func TestConsoleActsAsItsUserOnEveryBroker(t *testing.T) {
+func TestConsoleUsesTheUsersPermissionsOnEveryBroker(t *testing.T) {
 	testkit.Slow(t)
 	c := karsttest.StartCluster(t, 3, append(settings(secured...), karsttest.Topic("t", 3), karsttest.Topic("salaries", 1))...)
 	client := connect(t, c.Bootstrap())

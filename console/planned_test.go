@@ -56,7 +56,7 @@ func (g skipFixture) expectOffset(want int64) {
 	}
 }
 
-func TestSkipPassesExactlyOneRecord(t *testing.T) {
+func TestSkipAdvancesPastExactlyOneRecord(t *testing.T) {
 	t.Parallel()
 	g := startSkipFixture(t, karsttest.Topic("t", 1))
 	writer := connect(t, g.broker.Bootstrap(), kgo.TransactionalID("w"))
@@ -97,7 +97,7 @@ func TestSkipPassesExactlyOneRecord(t *testing.T) {
 	}
 }
 
-func TestSkipPassesTheGapsOfCompaction(t *testing.T) {
+func TestSkipAdvancesPastCompactionGaps(t *testing.T) {
 	testkit.SlowParallel(t)
 	g := startSkipFixture(t, karsttest.Setting("log.cleaner.backoff.ms", "50"),
 		karsttest.Topic("t", 1, "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0"))
@@ -116,7 +116,7 @@ func TestSkipPassesTheGapsOfCompaction(t *testing.T) {
 	g.expectOffset(3)
 }
 
-func TestSkipRefusesWhatHasChangedSinceItsPlan(t *testing.T) {
+func TestSkipIsRejectedIfTheGroupChangedAfterThePreview(t *testing.T) {
 	t.Parallel()
 	g := startSkipFixture(t, karsttest.Topic("t", 1))
 	for range 4 {
@@ -160,7 +160,7 @@ func TestSkipRefusesWhatHasChangedSinceItsPlan(t *testing.T) {
 	g.await(409, skipping, "offset 2 is out of range")
 }
 
-func TestAStuckPartitionLinksToItsSkip(t *testing.T) {
+func TestStuckPartitionLinksToTheSkipPage(t *testing.T) {
 	testkit.SlowParallel(t)
 	var ahead atomic.Int64
 	g := startSkipFixture(t, karsttest.Topic("t", 1),
@@ -211,7 +211,7 @@ func TestBackUpAndRestoreATopic(t *testing.T) {
 	u.await(200, messages, ">second<")
 }
 
-func TestABackupWithAWarningIsNotGreen(t *testing.T) {
+func TestBackupWithAWarningIsNotShownAsSuccess(t *testing.T) {
 	t.Parallel()
 	b := karsttest.Start(t, append(settings(on, loopback, "karst.store=file://"+t.TempDir(), "karst.backup=true"),
 		karsttest.OnDisk(t.TempDir()), karsttest.Topic("t", 1))...)
@@ -229,7 +229,7 @@ func TestABackupWithAWarningIsNotGreen(t *testing.T) {
 	u.expectRaw(428, topic, u.openForm(topic, "Delete topic"), "Note: the uploaded records of t remain")
 }
 
-func TestATopicDeletionSaysWhereToRestoreIt(t *testing.T) {
+func TestTopicDeletionExplainsHowToRestore(t *testing.T) {
 	t.Parallel()
 	u := newUser(t, karsttest.Start(t, append(settings(on, loopback, "karst.delete.grace=1h"),
 		karsttest.OnDisk(t.TempDir()), karsttest.Topic("t", 1))...))

@@ -92,7 +92,7 @@ func aclEntry(op, kind, name string) kmsg.CreateACLsRequestCreation {
 
 // Every route and private request has a row in permissions.md or protocol/private/permissions.md,
 // and needs that permission.
-func TestRightsTableIsComplete(t *testing.T) {
+func TestPermissionsTableIsComplete(t *testing.T) {
 	var listed []string
 	for _, row := range readPermissionRows() {
 		listed = append(listed, row.keys...)
@@ -292,7 +292,7 @@ func (g aclFixture) call(name, key, body string) (int, string) {
 	return http.StatusOK, string(reply[5:])
 }
 
-func TestEveryRouteAndRequestNeedsItsRight(t *testing.T) {
+func TestEveryRouteAndRequestRequiresItsPermission(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	rows := readPermissionRows()
@@ -350,7 +350,7 @@ func (row permissionRow) try(t *testing.T, what string, as func(user string) (in
 	}
 }
 
-func TestPrivateRequestsAndMetricsStopAtADeny(t *testing.T) {
+func TestKctlRequestsAndMetricsRespectDenyACLs(t *testing.T) {
 	t.Parallel()
 	g := startACLFixture(t, []permissionRow{{permissions: []kmsg.CreateACLsRequestCreation{aclEntry("Describe", "cluster", "")}}})
 	const describer = "onlydeny8of4"

@@ -349,7 +349,7 @@ func (g *routeFixture) allRoutes() (all []routeCase) {
 }
 
 // The test is not parallel, because it counts the allocations of the process and uses its profiler.
-func TestEveryRouteEndsWithItsLoginAndBoundsItsBody(t *testing.T) {
+func TestEveryRouteEndsOnRevocationAndLimitsItsBody(t *testing.T) {
 	testkit.Slow(t)
 	g := startRouteFixture(t)
 	all := g.allRoutes()

@@ -26,7 +26,7 @@ func (u user) expectError(want int, text, path, form string, header ...string) {
 	}
 }
 
-func TestStrangerCannotSignOnAsAnotherUser(t *testing.T) {
+func TestSingleSignOnCannotImpersonateALocalUser(t *testing.T) {
 	c := startAuthFixture(t, "karst.sasl.oauthbearer.shared.users=")
 	u := c.browser()
 	u.expectError(401, "a user with a password", u.signOn("/", "name=ann"), "")
@@ -45,7 +45,7 @@ func TestStrangerCannotSignOnAsAnotherUser(t *testing.T) {
 	u.await(401, "/topics", "Log in")
 }
 
-func TestUntrustedProviderNamesTheSetting(t *testing.T) {
+func TestUntrustedProviderErrorNamesTheTruststoreSetting(t *testing.T) {
 	const setting = "karst.sasl.oauthbearer.truststore.location"
 	c := startAuthFixture(t, setting+"="+certstest.File(t, certstest.NewCA("other").CertPEM))
 	c.browser().expectError(502, setting, "/login/sso", "")
@@ -80,7 +80,7 @@ func TestPasswordsCanBeSwitchedOff(t *testing.T) {
 	u.expect(200, u.signOn("/topics", "name=ann"), "")
 }
 
-func TestGroupsApplyOnEveryRouteAndBroker(t *testing.T) {
+func TestGroupPrincipalsApplyOnEveryRouteAndBroker(t *testing.T) {
 	testkit.SlowParallel(t)
 	provider := ssotest.Start(t)
 	c := karsttest.StartCluster(t, 2, append(settings(slices.Concat(secured, provider.Settings(t), []string{

@@ -4,7 +4,7 @@ import (
 	"testing"
 )
 
-func TestAForgottenSubmissionHasExpired(t *testing.T) {
+func TestEvictedFormSubmissionIsRejectedAsExpired(t *testing.T) {
 	s := submissions{known: map[submissionKey]*submission{}}
 	keyOf := func(n uint64) submissionKey { return submissionKey{byte(n), byte(n >> 8)} }
 	for n := range uint64(maxSubmissions + 1) {

@@ -34,7 +34,7 @@ func TestGroupPageNamesNoHiddenTransaction(t *testing.T) {
 	}
 }
 
-func TestExportsSayWhatIsMissing(t *testing.T) {
+func TestExportsReportMissingData(t *testing.T) {
 	for format, want := range map[string]string{"json": `[{"idle":null}]`, "csv": "karst-values-incomplete.csv"} {
 		p, w := page.Page{URL: &url.URL{RawQuery: "format=" + format}, Status: 200}, httptest.NewRecorder()
 		p.Table("Values", "Idle", [][]any{{latencyCell(0)}})
@@ -46,7 +46,7 @@ func TestExportsSayWhatIsMissing(t *testing.T) {
 	}
 }
 
-func TestAnExportThatIsCutShortSaysSo(t *testing.T) {
+func TestPartialCSVExportIsNamedIncomplete(t *testing.T) {
 	for more, want := range map[string]string{"": "karst-values.csv", "?cursor=1": "karst-values-incomplete.csv"} {
 		p, w := page.Page{URL: &url.URL{RawQuery: "format=csv"}, Status: 200, More: more}, httptest.NewRecorder()
 		p.Table("Values", "Offset", [][]any{{1}})
@@ -57,7 +57,7 @@ func TestAnExportThatIsCutShortSaysSo(t *testing.T) {
 	}
 }
 
-func TestPagesClaimNothingAboutAbsentBrokers(t *testing.T) {
+func TestPagesWarnWhileBrokersAreUnresponsive(t *testing.T) {
 	v := &request{Page: new(page.Page), view: &readmodel.View{Unreported: []int32{3}}}
 	v.URL = &url.URL{RawQuery: "format=json"}
 	if err := groupsPage(v); err != nil || !strings.HasPrefix(v.Tables[0].Empty, "Some groups could not be listed") {

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestDropOffsetsSparesWhatHasChangedAndDeletesAnEmptyGroup(t *testing.T) {
+func TestDropOffsetsKeepsChangedOffsetsAndDeletesEmptyGroup(t *testing.T) {
 	g := New("g", new(DefaultConfig()))
 	decide := func(r Request) (err error) {
 		d := g.Decide(Now{Wall: 9}, 1, r)

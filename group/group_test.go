@@ -71,7 +71,7 @@ func (c *largeGroup) sync() {
 }
 
 // A thousand members that start within seconds are one rebalance, not a thousand; another when half of them leave.
-func TestManyMembersJoinInOneRound(t *testing.T) {
+func TestManyMembersJoinInOneRebalance(t *testing.T) {
 	const n = 1000
 	c := newLargeGroup(t, n)
 	for i := range n {
@@ -100,7 +100,7 @@ func TestManyMembersJoinInOneRound(t *testing.T) {
 	}
 }
 
-func TestDeadlinesMoveWithHeartbeats(t *testing.T) {
+func TestHeartbeatsExtendSessionDeadline(t *testing.T) {
 	c := newLargeGroup(t, 100)
 	for i := range c.ids {
 		c.join(i)
@@ -128,7 +128,7 @@ func TestDeadlinesMoveWithHeartbeats(t *testing.T) {
 	}
 }
 
-func TestReservedIDsAreBounded(t *testing.T) {
+func TestPendingMemberIDsAreBounded(t *testing.T) {
 	s := newTestDriver(t)
 	for i := range maxReserved + 10 {
 		s.decide(&Join{
@@ -150,7 +150,7 @@ func TestReservedIDsAreBounded(t *testing.T) {
 	}
 }
 
-func TestHistoryIsBounded(t *testing.T) {
+func TestRebalanceHistoryIsBounded(t *testing.T) {
 	s := newTestDriver(t)
 	s.conf.InitialDelay = 0
 	join := &Join{
@@ -175,7 +175,7 @@ func TestHistoryIsBounded(t *testing.T) {
 }
 
 // Flexible versions carry longer names than a record holds.
-func TestNamesThatCannotBeStoredAreRefused(t *testing.T) {
+func TestNamesTooLongToStoreAreRejected(t *testing.T) {
 	long := strings.Repeat("x", maxString+1)
 	join := func(change func(*Join)) *Join {
 		r := &Join{ClientID: "c", ProtocolType: "consumer", Protocols: []Protocol{{"range", nil}}, SessionTimeout: 10 * time.Second, MemberIDSuffix: "f"}
@@ -242,7 +242,7 @@ func BenchmarkCommit(b *testing.B) {
 	}
 }
 
-func BenchmarkRound(b *testing.B) {
+func BenchmarkRebalance(b *testing.B) {
 	g, now := stableGroup(1000)
 	b.ReportAllocs()
 	for b.Loop() {

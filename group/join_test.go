@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-func TestStaticRestartRebalancesOnlyDuringRevocation(t *testing.T) {
+func TestStaticMemberRestartRebalancesOnlyDuringRevocation(t *testing.T) {
 	type partitions = map[string][]int32
 	for _, tt := range []struct {
 		name, protocolType string

@@ -28,7 +28,7 @@ func (g *compactedGroup) keepsAll() bool {
 	return len(g.Offsets()) > 0 && g.Dormant(policy)
 }
 
-func TestWhichGroupsKeepTheirOffsets(t *testing.T) {
+func TestOnlyLongLivedGroupsAreExemptFromOffsetExpiration(t *testing.T) {
 	const h = time.Hour
 	plain, reset, own := nonMemberCommit(CommitOffset{}), nonMemberCommit(CommitOffset{}), nonMemberCommit(CommitOffset{})
 	reset.Reset, own.Retention = true, h
@@ -77,7 +77,7 @@ func TestGroupStaysLongLivedWithoutItsLatestOffset(t *testing.T) {
 	}
 }
 
-func TestMarkDoesNotUndoACommit(t *testing.T) {
+func TestMarkLongLivedDoesNotOverwriteACommit(t *testing.T) {
 	offsets := nonMemberCommit(CommitOffset{Offset: 9}).Offsets
 	for _, r := range []Request{nonMemberCommit(offsets[0]), &TxnCommit{Generation: -1, Offsets: offsets}} {
 		g := newCompactedGroup(t)

@@ -230,7 +230,7 @@ func (v *vector) bytes(t testing.TB) (key, value []byte) {
 	return unhex(t, v.key), value
 }
 
-func TestRecordsAreKafkas(t *testing.T) {
+func TestRecordEncodingMatchesKafka(t *testing.T) {
 	for _, v := range vectors(t) {
 		t.Run(v.name, func(t *testing.T) {
 			key, value := v.bytes(t)
@@ -255,7 +255,7 @@ func TestRecordsAreKafkas(t *testing.T) {
 	}
 }
 
-func TestUnknownRecordsAreToldApartFromBrokenOnes(t *testing.T) {
+func TestDecodeDistinguishesUnknownFromCorruptRecords(t *testing.T) {
 	tests := []struct {
 		name, key, value string
 		want             error
@@ -286,7 +286,7 @@ func TestUnknownRecordsAreToldApartFromBrokenOnes(t *testing.T) {
 	}
 }
 
-func TestRecordsSurviveTheirBytes(t *testing.T) {
+func TestRecordsRoundTrip(t *testing.T) {
 	name := rapid.StringN(0, 20, -1)
 	data := rapid.SliceOfN(rapid.Byte(), 0, 20)
 	millis := rapid.Map(rapid.Int32Min(0), func(n int32) time.Duration { return time.Duration(n) * time.Millisecond })

@@ -62,9 +62,9 @@ func TestSimulation(t *testing.T) {
 	}
 }
 
-// TestSimulationIsRepeatable holds the machine to its seed: were the order of a map to decide something, it would not
+// TestSimulationIsDeterministic holds the machine to its seed: were the order of a map to decide something, it would not
 // give the same trace twice.
-func TestSimulationIsRepeatable(t *testing.T) {
+func TestSimulationIsDeterministic(t *testing.T) {
 	for seed := range uint64(5) {
 		a, b := runSim(t, seed), runSim(t, seed)
 		if a.trace.Sum64() != b.trace.Sum64() {

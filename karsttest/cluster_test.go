@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-func TestClusterKeepsRecordsWhenABrokerGoes(t *testing.T) {
+func TestClusterKeepsRecordsWhenABrokerStops(t *testing.T) {
 	testkit.Slow(t)
 	c := karsttest.StartCluster(t, 3, karsttest.Topic("orders", 3))
 	client, err := kgo.NewClient(kgo.SeedBrokers(c.Bootstrap()...), kgo.ConsumeTopics("orders"))
@@ -48,7 +48,7 @@ func TestClusterKeepsRecordsWhenABrokerGoes(t *testing.T) {
 	c.Stop()
 }
 
-func TestNewClusterOutlivesItsFirstBroker(t *testing.T) {
+func TestNewClusterToleratesLossOfItsFirstBroker(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	c := karsttest.StartCluster(t, 3)
@@ -64,7 +64,7 @@ func TestNewClusterOutlivesItsFirstBroker(t *testing.T) {
 	})
 }
 
-func TestBrokersRestartInTurn(t *testing.T) {
+func TestRollingRestart(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	for _, place := range []string{"memory", "disk"} {
@@ -100,7 +100,7 @@ func TestBrokersRestartInTurn(t *testing.T) {
 	}
 }
 
-func TestWholeOutage(t *testing.T) {
+func TestRestartOfAllBrokers(t *testing.T) {
 	testkit.SlowParallel(t)
 	inTurn := func(c *karsttest.Cluster) {
 		for _, id := range []int{2, 1, 3} {
@@ -132,7 +132,7 @@ func TestWholeOutage(t *testing.T) {
 	}
 }
 
-func TestClusterStartsAgainFromItsDirectory(t *testing.T) {
+func TestClusterRestartsFromItsDataDirectory(t *testing.T) {
 	testkit.SlowParallel(t)
 	options := []karsttest.Option{karsttest.Topic("t", 1), karsttest.OnDisk(t.TempDir())}
 	first := karsttest.StartCluster(t, 3, options...)

@@ -167,7 +167,7 @@ func other(p kmsg.MetadataResponseTopicPartition) int32 {
 
 // A bit that flips in a closed segment, of a follower or of the leader: whoever has it gives its places up and gets the log
 // anew from the leader.
-func TestFlippedBitsHeal(t *testing.T) {
+func TestCorruptSegmentIsRebuiltFromTheLeader(t *testing.T) {
 	testkit.Slow(t)
 	r := newCorruptionCluster(t)
 	for _, who := range []string{"follower", "leader"} {
@@ -193,7 +193,7 @@ func TestFlippedBitsHeal(t *testing.T) {
 }
 
 // A follower whose bytes are sound and not its leader's is reported, with the place, for as long as that is so.
-func TestReplicasAreCompared(t *testing.T) {
+func TestScrubberReportsAFollowerThatDiffersFromItsLeader(t *testing.T) {
 	testkit.Slow(t)
 	r := newCorruptionCluster(t)
 	follower := other(r.partition())

@@ -49,7 +49,7 @@ func consume(t testing.TB, c *kgo.Client, n int) (values []string) {
 	return values
 }
 
-func TestNothingIsLeftRunning(t *testing.T) {
+func TestStopLeaksNoGoroutines(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	t.Run("broker", func(t *testing.T) {
 		b := karsttest.Start(t, karsttest.Topic("t", 1))
@@ -62,7 +62,7 @@ func TestNothingIsLeftRunning(t *testing.T) {
 	})
 }
 
-func TestDataOnDiskOutlivesTheBroker(t *testing.T) {
+func TestDataOnDiskSurvivesARestart(t *testing.T) {
 	b := karsttest.Start(t, karsttest.OnDisk(t.TempDir()), karsttest.Topic("t", 1), karsttest.Logs())
 	c := client(t, b)
 	produce(t, c, "t", "before")
@@ -76,7 +76,7 @@ func TestDataOnDiskOutlivesTheBroker(t *testing.T) {
 	}
 }
 
-func TestBrokersInOneProcessKeepApart(t *testing.T) {
+func TestBrokersInOneProcessAreIsolated(t *testing.T) {
 	a, b := karsttest.Start(t, karsttest.Topic("t", 1)), karsttest.Start(t, karsttest.Topic("t", 1))
 	for i, broker := range []*karsttest.Broker{a, b} {
 		c := client(t, broker, kgo.ConsumeTopics("t"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
@@ -89,7 +89,7 @@ func TestBrokersInOneProcessKeepApart(t *testing.T) {
 	}
 }
 
-func TestClockStampsRecords(t *testing.T) {
+func TestClockOptionSetsRecordTimestamps(t *testing.T) {
 	now := time.Date(2031, 2, 3, 4, 5, 6, 0, time.UTC)
 	b := karsttest.Start(t, karsttest.Clock(func() time.Time { return now }), karsttest.Topic("t", 1, "message.timestamp.type", "LogAppendTime"))
 	c := client(t, b, kgo.ConsumeTopics("t"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
@@ -129,7 +129,7 @@ func BenchmarkStart(b *testing.B) {
 	}
 }
 
-func TestTopicExistsAfterEachStart(t *testing.T) {
+func TestTopicOptionAppliesAfterRestarts(t *testing.T) {
 	topic, disk := karsttest.Topic("t", 1), karsttest.OnDisk(t.TempDir())
 	first := karsttest.Start(t, topic, disk)
 	write(t, first.Bootstrap(), "before")

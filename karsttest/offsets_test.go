@@ -13,7 +13,7 @@ import (
 )
 
 // Commits that later ones have replaced go from the disk while the broker runs, and the last ones are there after a restart.
-func TestOldCommitsGo(t *testing.T) {
+func TestOffsetsTopicIsCompacted(t *testing.T) {
 	testkit.Slow(t)
 	const partitions, rounds = 100, 600
 	b := karsttest.Start(t, karsttest.OnDisk(t.TempDir()), karsttest.Topic("t", partitions),

@@ -574,7 +574,7 @@ func closesIdle(t *testing.T, b *karsttest.Broker, _ *kgo.Client) {
 	}
 }
 
-func TestTopicTakesSettingsInBothForms(t *testing.T) {
+func TestTopicOptionAcceptsBothConfigForms(t *testing.T) {
 	c := client(t, karsttest.Start(t, karsttest.Topic("t", 1, "cleanup.policy=compact", "retention.ms", "5000")))
 	defer c.Close()
 	if policy, age := topicConfig(t, c, "t", "cleanup.policy"), topicConfig(t, c, "t", "retention.ms"); policy != "compact" || age != "5000" {

@@ -178,7 +178,7 @@ func (w *failoverModel) switchSites() {
 	}
 }
 
-func TestRevocationsHoldThroughEverySwitchOfSites(t *testing.T) {
+func TestRevocationsSurviveRepeatedFailovers(t *testing.T) {
 	for seed := range uint64(150) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			w := failoverModel{T: t, random: rand.New(rand.NewPCG(seed, 0)), grantedLate: map[metadata.SecurityRecord]bool{}}
@@ -196,7 +196,7 @@ func TestRevocationsHoldThroughEverySwitchOfSites(t *testing.T) {
 }
 
 // Each rule is granted and revoked at one site, while both mirrors poll at any moment.
-func TestTwoActiveSitesCopyNoRuleBack(t *testing.T) {
+func TestActiveActiveSitesDoNotCopyRulesBack(t *testing.T) {
 	for seed := range uint64(200) {
 		random, granted := rand.New(rand.NewPCG(seed, 0)), map[metadata.SecurityRecord]bool{}
 		east, west := newAccessSites(t)
@@ -230,7 +230,7 @@ func TestTwoActiveSitesCopyNoRuleBack(t *testing.T) {
 	}
 }
 
-func TestAFailoverOfAnActiveSiteBringsNoRevokedRuleBack(t *testing.T) {
+func TestActiveActiveFailoverDoesNotRestoreRevokedRules(t *testing.T) {
 	east, west := newAccessSites(t)
 	revokedEast, revokedWest, movedWest := mayRead("a", "t"), mayRead("b", "t"), mayRead("c", "t")
 	east.createMirror(false)
@@ -253,7 +253,7 @@ func TestAFailoverOfAnActiveSiteBringsNoRevokedRuleBack(t *testing.T) {
 	}
 }
 
-func TestARuleThatBothActiveSitesCountAsACopyCanBeRevoked(t *testing.T) {
+func TestRuleManagedByBothSitesMirrorsCanBeRevoked(t *testing.T) {
 	east, west := newAccessSites(t)
 	for _, s := range []*accessSite{east, west} {
 		s.createMirror(false)
@@ -271,7 +271,7 @@ func TestARuleThatBothActiveSitesCountAsACopyCanBeRevoked(t *testing.T) {
 	west.want()
 }
 
-func TestValuesOfQuotasFollowTheLiveSite(t *testing.T) {
+func TestQuotaValuesFollowTheActiveSite(t *testing.T) {
 	main, standby := newAccessSites(t)
 	main.grant(rateOf("a", 1))
 	standby.createMirror(false)
@@ -286,7 +286,7 @@ func TestValuesOfQuotasFollowTheLiveSite(t *testing.T) {
 	}
 }
 
-func TestAWithheldRuleFollowsTheSourceOnceItIsCreatedHere(t *testing.T) {
+func TestWithheldRuleIsMirroredAgainOnceCreatedLocally(t *testing.T) {
 	main, standby := newAccessSites(t)
 	allow, deny, limited := mayRead("a", "t"), mayNotRead("b", "t"), mayRead("b", "*")
 	main.grant(allow, deny, limited)
@@ -303,7 +303,7 @@ func TestAWithheldRuleFollowsTheSourceOnceItIsCreatedHere(t *testing.T) {
 	main.want(limited, deny)
 }
 
-func TestANewMirrorInheritsRulesExceptThoseOfAMovedTopic(t *testing.T) {
+func TestNewMirrorInheritsRulesExceptThoseOfMigratedTopics(t *testing.T) {
 	old, here := newAccessSites(t)
 	old.grant(mayRead("a", "moved"), mayRead("a", "t"))
 	here.createMirror(false)
@@ -318,7 +318,7 @@ func TestANewMirrorInheritsRulesExceptThoseOfAMovedTopic(t *testing.T) {
 	here.want(mayRead("a", "moved"))
 }
 
-func TestAfterTheReturnOfAnActiveSiteARevocationHoldsAtBoth(t *testing.T) {
+func TestRevocationAfterActiveActiveFailbackAppliesToBothSites(t *testing.T) {
 	east, west := newAccessSites(t)
 	ofEast, ofWest, ofFailover := mayRead("a", "t"), mayRead("b", "t"), mayRead("c", "t")
 	deniedByEast, deniedByWest := mayNotRead("d", "t"), mayNotRead("e", "t")
@@ -350,7 +350,7 @@ func TestAfterTheReturnOfAnActiveSiteARevocationHoldsAtBoth(t *testing.T) {
 	}
 }
 
-func TestAReturnNamesAWideACLWhoseCopyWasRevoked(t *testing.T) {
+func TestFailbackReportsWideACLWhoseNarrowedCopyWasRevoked(t *testing.T) {
 	r := newAccessFixture(t, mayRead("a", "*"), mayRead("b", "*"))
 	r.set(TopicsInclude, "t")
 	r.scope = AccessScope{Topics: []string{"t"}, Adopted: true, AdoptACLs: true}
@@ -359,7 +359,7 @@ func TestAReturnNamesAWideACLWhoseCopyWasRevoked(t *testing.T) {
 	wantSentences(t, r.plan(source).Skipped, `still applies to "t"`, "exists only in this cluster")
 }
 
-func TestAnACLThatIsInForceIsNotCalledLeftOut(t *testing.T) {
+func TestACLThatRemainsInEffectIsNotReportedAsSkipped(t *testing.T) {
 	r, later := newAccessFixture(t), mayRead("a", "shop.later")
 	r.set(TopicsInclude, `shop\..*`)
 	r.round(sourceWith(later), later)
@@ -376,7 +376,7 @@ func (s *accessSite) withMirror(name string, do func()) {
 
 // While the east site's topics return, it has two mirrors of the west site, and either may copy a
 // rule. Its revocation must hold at both sites, whenever it comes and whenever the mirrors poll.
-func TestARuleThatAReturnHasCopiedStillFollowsItsSite(t *testing.T) {
+func TestRuleCopiedByFailbackStillFollowsItsOriginalSite(t *testing.T) {
 	for seed := range uint64(500) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		east, west := newAccessSites(t)
@@ -419,7 +419,7 @@ func TestARuleThatAReturnHasCopiedStillFollowsItsSite(t *testing.T) {
 	}
 }
 
-func TestARuleThatIsRevokedAtItsSiteDuringTheReturnStaysRevoked(t *testing.T) {
+func TestRuleRevokedDuringFailbackStaysRevoked(t *testing.T) {
 	main, standby := newAccessSites(t)
 	rule := mayRead("a", "t")
 	main.grant(rule)

@@ -39,7 +39,7 @@ func wantSentences(t *testing.T, got []string, texts ...string) {
 	}
 }
 
-func TestAFilteredMirrorNarrowsOrListsWiderACLs(t *testing.T) {
+func TestFilteredMirrorNarrowsOrReportsWideACLs(t *testing.T) {
 	r := newPricesFixture(t)
 	onCluster := readRule(acl.Allow, "a", acl.Cluster, acl.ClusterName)
 	source := sourceWith(mayRead("*", "*"), mayNotRead("b", "p*"), readRule(acl.Allow, "a", acl.Group, "*"), onCluster,
@@ -57,7 +57,7 @@ func TestAFilteredMirrorNarrowsOrListsWiderACLs(t *testing.T) {
 	r.round(sourceWith(mayNotRead("b", "p*")), mayNotRead("b", "prices"))
 }
 
-func TestAPrefixIsCopiedOnlyIfAllItsNamesAreMirrored(t *testing.T) {
+func TestPrefixedACLIsCopiedOnlyIfAllMatchingNamesAreMirrored(t *testing.T) {
 	for _, c := range []struct {
 		include, exclude, local string
 		whole                   bool
@@ -115,14 +115,14 @@ func TestCopiedACLsNeverAllowMoreThanTheSource(t *testing.T) {
 	}
 }
 
-func TestAnAllowIsNotCopiedWithoutADenyThatCannotBeStored(t *testing.T) {
+func TestAllowACLIsSkippedIfItsDenyACLCannotBeStored(t *testing.T) {
 	deny := mayNotRead("a", "t")
 	deny.Pattern = 99
 	p := newAccessFixture(t).round(sourceWith(mayRead("a", "t"), mayRead("b", "t"), deny), mayRead("b", "t"))
 	wantSentences(t, p.Skipped, "a Deny ACL that restricts it cannot be stored", "pattern type")
 }
 
-func TestAFilteredMirrorCopiesOnlyTheQuotasOfItsOwnUsers(t *testing.T) {
+func TestFilteredMirrorCopiesOnlyQuotasOfItsUsers(t *testing.T) {
 	r := newPricesFixture(t, mayRead("clerk", "payroll"))
 	r.scope.SuperUsers = []string{"User:root"}
 	everyone := rateOf("", 1)
@@ -152,7 +152,7 @@ func TestAllRulesAreCopiedWithoutAFilterOrOnRequest(t *testing.T) {
 	}
 }
 
-func TestACLsThatWereCopiedTooWidelyStayUntilTheyAreRevoked(t *testing.T) {
+func TestPreviouslyCopiedWideACLsRemainUntilRevoked(t *testing.T) {
 	r, allow, deny := newPricesFixture(t), mayRead("a", "*"), mayNotRead("b", "*")
 	r.set()
 	r.round(sourceWith(deny, allow), allow, deny)

@@ -95,7 +95,7 @@ func sourceWith(records ...metadata.SecurityRecord) SourceAccess {
 	}
 }
 
-func TestAMirrorRevokesOnlyWhatItMade(t *testing.T) {
+func TestMirrorRevokesOnlyRulesThatItCreated(t *testing.T) {
 	ours, both, theirs := mayRead("a", "t"), mayRead("b", "t"), mayRead("c", "t")
 	r := newAccessFixture(t, ours, both, rateOf("a", 1), rateOf("b", 2))
 	p := r.round(sourceWith(both, theirs, theirs, rateOf("a", 5), rateOf("b", 2), rateOf("c", 3)),
@@ -107,14 +107,14 @@ func TestAMirrorRevokesOnlyWhatItMade(t *testing.T) {
 	r.round(sourceWith(), ours, both, rateOf("a", 1), rateOf("b", 2))
 }
 
-func TestWhatTheSourceDoesNotRevealStays(t *testing.T) {
+func TestCopiedRulesRemainIfSourceCannotListThem(t *testing.T) {
 	r := newAccessFixture(t)
 	r.round(sourceWith(mayRead("a", "t"), rateOf("a", 1)), mayRead("a", "t"), rateOf("a", 1))
 	r.round(SourceAccess{}, mayRead("a", "t"), rateOf("a", 1))
 	r.round(sourceWith())
 }
 
-func TestLocalChangesOfCopiedRules(t *testing.T) {
+func TestLocallyDeletedRuleIsRecreatedAndChangedQuotaIsKept(t *testing.T) {
 	r, source := newAccessFixture(t), sourceWith(mayRead("a", "t"), rateOf("a", 1), rateOf("b", 1))
 	r.round(source, mayRead("a", "t"), rateOf("a", 1), rateOf("b", 1))
 	r.apply(metadata.AlterSecurity{
@@ -124,7 +124,7 @@ func TestLocalChangesOfCopiedRules(t *testing.T) {
 	r.round(sourceWith(), rateOf("a", 9))
 }
 
-func TestACLsOfAMovedTopicStay(t *testing.T) {
+func TestACLsOfMigratedTopicAreKept(t *testing.T) {
 	r := newAccessFixture(t)
 	r.round(sourceWith(mayRead("a", "moved"), mayRead("a", "t")), mayRead("a", "moved"), mayRead("a", "t"))
 	c := r.mirror().Alter()
@@ -144,7 +144,7 @@ func TestFilteredAndInvalidRulesAreNotCopied(t *testing.T) {
 	}
 }
 
-func TestUsersToCreate(t *testing.T) {
+func TestUsersToCreateOmitsExistingAndPasswordlessPrincipals(t *testing.T) {
 	r := newAccessFixture(t, metadata.CredentialKey("here", scram.SHA256))
 	source := sourceWith(mayRead("plain", "t"), mayRead("*", "t"), mayRead("CN=app", "t"), mayRead("ANONYMOUS", "t"),
 		mayRead("here", "t"))

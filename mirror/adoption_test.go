@@ -41,7 +41,7 @@ func TestAdoptedTopicKeepsItsLongerRetentionUntilTheSourceLowersIt(t *testing.T)
 	c.wantSettings("a", "retention.ms=550")
 }
 
-func TestAdoptionWarnsOfOlderRecordsIfTheForkIsUnknown(t *testing.T) {
+func TestAdoptionWarnsOfOlderRecordsIfDivergencePointIsUnknown(t *testing.T) {
 	c := newFakeCluster(t, sourceTopic("trimmed", 1), sourceTopic("whole", 1))
 	for _, s := range c.source {
 		c.createLocalTopic(s.Name, nil)
@@ -51,7 +51,7 @@ func TestAdoptionWarnsOfOlderRecordsIfTheForkIsUnknown(t *testing.T) {
 	wantNotes(t, c.differences(true).Skipped, "topic trimmed keeps records below")
 }
 
-func TestAdoptionGoesByWhatTheSourceHasCopied(t *testing.T) {
+func TestOnlyTopicsThatTheSourceOnceMirroredAreAdopted(t *testing.T) {
 	c := newFakeCluster(t, sourceTopic("foreign", 1), sourceTopic("replaced", 1), sourceTopic("translated", 1))
 	for i := range c.source {
 		c.source[i].ID[1] = 1
@@ -82,7 +82,7 @@ func TestAdoptionGoesByWhatTheSourceHasCopied(t *testing.T) {
 	}
 }
 
-func TestUnexpiredTellsATrimFromRetention(t *testing.T) {
+func TestUnexpiredDistinguishesTrimFromRetention(t *testing.T) {
 	now, log := time.UnixMilli(1000), LogState{Start: 0, End: 1000, Bytes: 10_000}
 	firstSince := func(millis int64) int64 { return millis } // each record has its offset as its timestamp
 	for _, c := range []struct {
@@ -103,7 +103,7 @@ func TestUnexpiredTellsATrimFromRetention(t *testing.T) {
 	}
 }
 
-func TestOnlyConsentEmptiesAPartition(t *testing.T) {
+func TestCutoverEmptiesPartitionOnlyWithConfirmation(t *testing.T) {
 	c := newFakeCluster(t, sourceTopic("a", 1), sourceTopic("b-repartition", 1))
 	c.poll()
 	check := func(choice private.DeletionsChoice, topic string, start int64) error {

@@ -59,7 +59,7 @@ func (r failbackFixture) ingest() *metadata.Ingest {
 	return t.Partitions[1].Ingest
 }
 
-func TestBackHoldsTheTopicStillUntilItIsDone(t *testing.T) {
+func TestFailbackKeepsTopicReadOnlyAndSuspendsRetention(t *testing.T) {
 	newFailbackFixture(t, metadata.MirrorMirroring).wantRejected(private.FailbackRequest{Step: private.FailbackBegin}, "still being mirrored")
 	r := newFailbackFixture(t, metadata.MirrorStopped)
 	for _, step := range []private.FailbackStep{private.FailbackUnfreeze, private.FailbackDone} {
@@ -86,7 +86,7 @@ func TestBackHoldsTheTopicStillUntilItIsDone(t *testing.T) {
 	}
 }
 
-func TestBackReplacesOnlyTheMarkThatARunKnows(t *testing.T) {
+func TestFailbackProgressIsUpdatedByCompareAndSwap(t *testing.T) {
 	r := newFailbackFixture(t, metadata.MirrorStopped)
 	none := r.step(private.FailbackRequest{Step: private.FailbackBegin}).Checkpoint
 	first, second := private.FailbackCheckpoint{Partition: 1, Source: 5, From: 5, To: 7}, private.FailbackCheckpoint{Partition: 1, To: 9}

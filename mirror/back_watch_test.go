@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestTheSourceIsWatchedAgainAfterTheWayBackIsCancelled(t *testing.T) {
+func TestLateWritesAreWatchedAgainAfterCancelledFailback(t *testing.T) {
 	r := newFailbackFixture(t, metadata.MirrorStopped) // it was cut over at the offsets 5, long before failbackTime
 	r.apply(withState(r.mirror().Alter(), r.mirror(), metadata.MirrorStopped))
 	none := r.step(private.FailbackRequest{Step: private.FailbackBegin}).Checkpoint

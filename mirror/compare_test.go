@@ -30,7 +30,7 @@ func (c *fakeCluster) wantComparison(want ...string) {
 	}
 }
 
-func TestComparisonOfSettingsFollowsTheMirrorsRules(t *testing.T) {
+func TestVerifyComparesSettingsByTheMirrorsRules(t *testing.T) {
 	c := newFakeCluster(t, sourceTopic("a", 1, "*retention.ms=5000", "segment.ms=7000"))
 	c.poll()
 	c.wantComparison()

@@ -128,7 +128,7 @@ func TestNewTopicsAndPartitionsJoinACutover(t *testing.T) {
 	wantPhase(metadata.IngestRunning)
 }
 
-func TestFreezeRemembersTheOldLimitUntilItIsLifted(t *testing.T) {
+func TestFreezeStoresOriginalSizeLimitUntilUnfrozen(t *testing.T) {
 	c := newFakeCluster(t, sourceTopic("a", 1, "max.message.bytes=500"), sourceTopic("b", 1, "*max.message.bytes=900"))
 	c.poll()
 	c.apply(c.cutover(true).RecordFreeze(c.source))
@@ -146,7 +146,7 @@ func TestFreezeRemembersTheOldLimitUntilItIsLifted(t *testing.T) {
 	}
 }
 
-func TestStoppedTopicIsWatchedWhileTheMirrorCopies(t *testing.T) {
+func TestStoppedTopicIsWatchedForLateWritesWhileMirrorRuns(t *testing.T) {
 	c := newFakeCluster(t, sourceTopic("a", 1), sourceTopic("b", 1))
 	c.poll()
 	c.do(c.target("a").Failover(c.now, nil), nil) // its leader does not answer
@@ -177,7 +177,7 @@ func TestLateWritesAreWatchedForADay(t *testing.T) {
 	}
 }
 
-func TestRecoverSaysWhatIsLostOrRefuses(t *testing.T) {
+func TestRecoverReportsLostRecordsOrIsRejected(t *testing.T) {
 	c := newFakeCluster(t, sourceTopic("a", 2))
 	c.poll()
 	c.fail("a", metadata.MirrorPartition{Cause: metadata.MirrorDiverged, At: 7})
@@ -227,7 +227,7 @@ func TestUnselectedTopicStaysPaused(t *testing.T) {
 	wantRejection(t, "topic a is still being mirrored")(c.target().Delete())
 }
 
-func TestLagOfAMirrorIsUnknownIfOnePartIs(t *testing.T) {
+func TestMirrorLagIsUnknownIfAnyPartitionLagIsUnknown(t *testing.T) {
 	c := newFakeCluster(t, sourceTopic("a", 2))
 	c.poll()
 	g := BrokerReports{Progress: ProgressMap{a0: {Known: true, HighWatermark: 4, LagRecords: 30, RecordsPerSecond: 10}}}
@@ -241,7 +241,7 @@ func TestLagOfAMirrorIsUnknownIfOnePartIs(t *testing.T) {
 	}
 }
 
-func TestDeleteListsOnlyTheTopicsThatStay(t *testing.T) {
+func TestDeleteListsOnlyRemainingTopics(t *testing.T) {
 	c := newFakeCluster(t, sourceTopic("a", 1), sourceTopic("b", 1))
 	c.poll()
 	c.apply(c.cutover(false).CompleteCutover(c.now, map[string][]SourceEnd{"a": {{}}, "b": {{}}}))

@@ -121,7 +121,7 @@ func wantNotes(t *testing.T, notes []private.MirrorNote, texts ...string) {
 	}
 }
 
-func TestSettingsAreCopiedAsTheyAreInForce(t *testing.T) {
+func TestEffectiveTopicSettingsAreCopied(t *testing.T) {
 	c := newFakeCluster(t,
 		sourceTopic("a", 1, "*retention.ms=-1", "*retention.bytes=5000", "*cleanup.policy=compact", "*flush.ms=7",
 			"flush.messages=9", "min.insync.replicas=3", "remote.storage.enable=true", "*local.retention.ms=5",
@@ -142,7 +142,7 @@ func TestSettingsAreCopiedAsTheyAreInForce(t *testing.T) {
 	c.wantSettings("a", "flush.messages=")
 }
 
-func TestUnreadSettingsChangeNothing(t *testing.T) {
+func TestTopicIsUnchangedIfSourceSettingsWereNotRead(t *testing.T) {
 	c := newFakeCluster(t, sourceTopic("a", 1, "retention.ms=5"))
 	c.poll()
 	c.source = []SourceTopic{sourceTopic("a", 2), sourceTopic("b", 1)}
@@ -162,7 +162,7 @@ func TestExcludedSettingsStayLocal(t *testing.T) {
 }
 
 // A shorter retention or another policy waits; a cut-over applies it, a failover does not.
-func TestSettingsThatDeleteWaitForTheDelay(t *testing.T) {
+func TestSettingsThatDeleteRecordsWaitForDeleteDelay(t *testing.T) {
 	c := newFakeCluster(t, sourceTopic("a", 1, "retention.ms=-1", "retention.bytes=100", "cleanup.policy=delete"))
 	c.poll()
 	change := func(after time.Duration, settings ...string) {
@@ -210,7 +210,7 @@ func TestTopicsKeepNameAndID(t *testing.T) {
 	}
 }
 
-func TestManyPartitionsTakeSeveralCommands(t *testing.T) {
+func TestManyPartitionsAreCreatedInSeveralCommands(t *testing.T) {
 	const most = controller.MaxPartitionsPerRequest
 	c := newFakeCluster(t, sourceTopic("a", 2), sourceTopic("b", most+1))
 	c.poll()
@@ -220,7 +220,7 @@ func TestManyPartitionsTakeSeveralCommands(t *testing.T) {
 }
 
 // Only a request makes a local topic a copy, and only one that was copied between the two clusters.
-func TestLocalTopicsAreNotTakenOver(t *testing.T) {
+func TestLocalTopicIsAdoptedOnlyOnRequest(t *testing.T) {
 	c := newFakeCluster(t, sourceTopic("a", 2, "retention.ms=1"), sourceTopic("b", 1), sourceTopic("c", 1),
 		sourceTopic("d", 1), sourceTopic("e", 1))
 	c.source[4].Problem = "no right"
@@ -241,7 +241,7 @@ func TestLocalTopicsAreNotTakenOver(t *testing.T) {
 	c.wantSettings("a", "retention.ms=") // an adopted topic has records, so it keeps its longer retention
 }
 
-func TestDeletedCopyReturnsUnlessItHadStopped(t *testing.T) {
+func TestDeletedMirrorTopicIsRecreatedUnlessStopped(t *testing.T) {
 	c := newFakeCluster(t, sourceTopic("a", 1), sourceTopic("b", 1))
 	c.poll()
 	c.do(c.target("b").Failover(c.now, nil), nil)

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestRecoveryCutsTheArchiveWithTheLog(t *testing.T) {
+func TestRecoveryTruncatesArchiveAndLog(t *testing.T) {
 	for _, setting := range []string{"remote.storage.enable", "karst.backup"} {
 		c := newFakeCluster(t, sourceTopic("a", 1))
 		c.poll()
@@ -42,7 +42,7 @@ func TestRecoveryCutsTheArchiveWithTheLog(t *testing.T) {
 	}
 }
 
-func TestRecoveryDiscardsOlderRecordsOnlyWithTheirOwnConsent(t *testing.T) {
+func TestRecoveryDiscardsOlderRecordsOnlyWithDiscardOlder(t *testing.T) {
 	for count, failure := range map[string]*Failure{
 		"5 older offsets": {Reason: Diverged, At: 7, FromScratch: true},
 		"6 older offsets": {Reason: TombstonesMissed, At: 2, FromScratch: true},
@@ -62,7 +62,7 @@ func TestRecoveryDiscardsOlderRecordsOnlyWithTheirOwnConsent(t *testing.T) {
 	}
 }
 
-func TestOlderRecordsOfTheSourceAreLeftToRecovery(t *testing.T) {
+func TestOlderSourceRecordsAreFetchedOnlyByRecovery(t *testing.T) {
 	c := newFakeCluster(t, sourceTopic("a", 1))
 	c.createLocalTopic("a", nil)
 	c.apply(c.differences(true).Change)
@@ -88,7 +88,7 @@ func TestOlderRecordsOfTheSourceAreLeftToRecovery(t *testing.T) {
 	}
 }
 
-func TestOneRecoveryMendsAForkAndFetchesOlderRecords(t *testing.T) {
+func TestOneRecoveryRepairsDivergenceAndFetchesOlderRecords(t *testing.T) {
 	c := newFollowerFixture(t)
 	c.local.write(0, 1, "trimmed", "shared", "never copied")
 	c.local.trim(1)
@@ -98,7 +98,7 @@ func TestOneRecoveryMendsAForkAndFetchesOlderRecords(t *testing.T) {
 	}
 }
 
-func TestCompactionFollowsTheSourceUnlessItIsTheUsersOwn(t *testing.T) {
+func TestCompactionFollowsSourceUnlessPolicyIsExcluded(t *testing.T) {
 	for _, tt := range []struct {
 		excluded, policy, lag string
 		want                  bool

@@ -193,7 +193,7 @@ func (c *compactedFixture) wantResult(failure string) {
 	}
 }
 
-func TestComparisonFindsExactlyTheDeletedKeys(t *testing.T) {
+func TestKeyComparisonFindsExactlyTheDeletedKeys(t *testing.T) {
 	const deleted = "deleted the key of offset"
 	for name, test := range map[string]struct {
 		copied, later string
@@ -234,7 +234,7 @@ func TestComparisonFindsExactlyTheDeletedKeys(t *testing.T) {
 }
 
 // A copy whose keys are not compared yet has not caught up and is not cut over, under any leader.
-func TestGapIsAppendedOnlyAfterItsSuspicionIsStored(t *testing.T) {
+func TestGapIsAppendedOnlyAfterStaleKeyRiskIsStored(t *testing.T) {
 	c := newCompactedFixture(t)
 	c.put("a=1", "a=2", "b=1")
 	c.clean(0)
@@ -254,7 +254,7 @@ func TestGapIsAppendedOnlyAfterItsSuspicionIsStored(t *testing.T) {
 	}
 }
 
-func TestComparisonWaitsForTheRecordsThatReplacedAValue(t *testing.T) {
+func TestKeyComparisonWaitsForRecordsThatReplacedAValue(t *testing.T) {
 	c := newCompactedFixture(t)
 	c.put("a=1")
 	c.copyAll()
@@ -271,7 +271,7 @@ func TestComparisonWaitsForTheRecordsThatReplacedAValue(t *testing.T) {
 }
 
 // The source's cleaner stops at an open transaction, but a truncation there can reopen one.
-func TestComparisonWaitsForATransactionThatBeganBeforeTheGap(t *testing.T) {
+func TestKeyComparisonWaitsForTransactionStartedBeforeGap(t *testing.T) {
 	c := newCompactedFixture(t)
 	c.put("a=1", "7:b=1")
 	c.copyAll()
@@ -286,7 +286,7 @@ func TestComparisonWaitsForATransactionThatBeganBeforeTheGap(t *testing.T) {
 	c.wantResult("")
 }
 
-func TestGapDuringAComparisonBeginsItAnew(t *testing.T) {
+func TestNewGapRestartsKeyComparison(t *testing.T) {
 	c := newCompactedFixture(t)
 	c.put("a=1")
 	c.copyAll()
@@ -304,7 +304,7 @@ func TestGapDuringAComparisonBeginsItAnew(t *testing.T) {
 	c.wantResult("deleted the key of offset 0")
 }
 
-func TestComparisonAllowsForTheLocalCleaner(t *testing.T) {
+func TestKeyComparisonToleratesConcurrentLocalCompaction(t *testing.T) {
 	c := newCompactedFixture(t)
 	c.put("a=1", "b=1", "a")
 	c.copyAll()
@@ -319,7 +319,7 @@ func TestComparisonAllowsForTheLocalCleaner(t *testing.T) {
 	c.wantResult("")
 }
 
-func TestComparisonWithAReplicaThatStillHasTheTombstone(t *testing.T) {
+func TestKeyComparisonFindsMissedTombstoneOnAnotherSourceReplica(t *testing.T) {
 	c := newCompactedFixture(t)
 	c.put("a=1")
 	c.copyAll()
@@ -331,7 +331,7 @@ func TestComparisonWithAReplicaThatStillHasTheTombstone(t *testing.T) {
 	c.wantResult("deleted the key of offset 1")
 }
 
-func TestKeysBelowTheSourcesStart(t *testing.T) {
+func TestKeysBelowSourceLogStartFailPartitionUnlessTrimIsPending(t *testing.T) {
 	const unknown = "unknown whether that key was deleted"
 	missTrim := func(follows bool) *compactedFixture {
 		c := newCompactedFixture(t)
@@ -377,7 +377,7 @@ func TestKeysBelowTheSourcesStart(t *testing.T) {
 	}
 }
 
-func TestTrimOfATopicWithoutCompactionRaisesNoSuspicion(t *testing.T) {
+func TestTrimOfUncompactedTopicNeedsNoKeyComparison(t *testing.T) {
 	c := newCompactedFixture(t)
 	c.local.compacted = false
 	c.put("a=1")
@@ -390,7 +390,7 @@ func TestTrimOfATopicWithoutCompactionRaisesNoSuspicion(t *testing.T) {
 	}
 }
 
-func TestGapThatMayHaveHeldAMarkerFailsThePartition(t *testing.T) {
+func TestGapThatMayContainTxnMarkerFailsPartition(t *testing.T) {
 	const passes, anew = -1, 0
 	trim := func(to int64) func(*compactedFixture) {
 		return func(c *compactedFixture) { c.local.compacted = false; c.source.trim(to) }
@@ -445,7 +445,7 @@ func TestGapThatMayHaveHeldAMarkerFailsThePartition(t *testing.T) {
 	}
 }
 
-func TestSlowFirstCopyOutlivesTheCleanerInsideTransactions(t *testing.T) {
+func TestSlowInitialSyncToleratesCompactionWithinTransactions(t *testing.T) {
 	c := newCompactedFixture(t)
 	for i := range 10 {
 		c.put(fmt.Sprint("7:a=", i), fmt.Sprint("b=", i), "7:commit")
@@ -462,7 +462,7 @@ func TestSlowFirstCopyOutlivesTheCleanerInsideTransactions(t *testing.T) {
 	c.wantResult("")
 }
 
-func TestFailureKeepsASuspicionByCopyingAnew(t *testing.T) {
+func TestFailureWithUncheckedKeysRequiresFullRebuild(t *testing.T) {
 	failed := metadata.MirrorPartition{Cause: metadata.MirrorDiverged, At: 7, Reason: "why"}
 	got := StaleKeyRisk{Unchecked: true, At: 3}.StoreIn(failed)
 	failed.FromScratch = true
@@ -471,7 +471,7 @@ func TestFailureKeepsASuspicionByCopyingAnew(t *testing.T) {
 	}
 }
 
-func TestSuspectPartitionHoldsUpACutoverAndIsListed(t *testing.T) {
+func TestUncheckedKeysBlockCutoverAndAreReported(t *testing.T) {
 	for _, stored := range []bool{false, true} { // the leader's report and the image may each be the newer
 		c := newFakeCluster(t, sourceTopic("a", 1))
 		c.poll()
@@ -496,7 +496,7 @@ func TestSuspectPartitionHoldsUpACutoverAndIsListed(t *testing.T) {
 	}
 }
 
-func TestCutoverKeepsNoTrimmedKeysThatMayHaveBeenDeleted(t *testing.T) {
+func TestKeepRecordsCutoverWaitsForUnverifiedTrimmedKeys(t *testing.T) {
 	c := newFakeCluster(t, sourceTopic("a", 1))
 	c.poll()
 	c.fail("a", StaleKeyRisk{At: 3}.StoreIn(metadata.MirrorPartition{}))

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-func TestOnlyGapsThatNoCleanerCanHaveMadeAreTrusted(t *testing.T) {
+func TestGapSkipsKeyComparisonOnlyIfCompactionCannotHaveCausedIt(t *testing.T) {
 	const txn, plain = "hidden 7:b=1 7:commit", "hidden b=1"
 	nothing, restart := func(*compactedFixture) {}, func(c *compactedFixture) { c.restart(0) }
 	for name, test := range map[string]struct {
@@ -54,7 +54,7 @@ func TestOnlyGapsThatNoCleanerCanHaveMadeAreTrusted(t *testing.T) {
 	}
 }
 
-func TestRepeatedComparisonsAreBoundedAndACutoverGetsTheLast(t *testing.T) {
+func TestRepeatedKeyComparisonsBackOffExceptDuringCutover(t *testing.T) {
 	c, comparisons := newCompactedFixture(t), 0
 	c.put("a=1")
 	c.copyAll()

@@ -25,7 +25,7 @@ func newRepairedFixture(t *testing.T) *followerFixture {
 	return c
 }
 
-func TestHoleFailsTheCopyOnlyIfTheSourceCanFillIt(t *testing.T) {
+func TestHoleFailsPartitionOnlyIfSourceHasItsRecords(t *testing.T) {
 	for name, test := range map[string]struct {
 		change func(*followerFixture)
 		at     int64 // 0: no failure
@@ -65,7 +65,7 @@ func TestHoleFailsTheCopyOnlyIfTheSourceCanFillIt(t *testing.T) {
 	}
 }
 
-func TestOneRecoveryMendsAForkAndAHole(t *testing.T) {
+func TestOneRecoveryRepairsDivergenceAndHole(t *testing.T) {
 	c := newRepairedFixture(t)
 	c.source.truncate(5)
 	c.source.write(1, 1, "x")
@@ -73,7 +73,7 @@ func TestOneRecoveryMendsAForkAndAHole(t *testing.T) {
 	c.wantFailure(Diverged, 1)
 }
 
-func TestFilledOffsetsAreAskedForAgain(t *testing.T) {
+func TestOffsetsCoveredByFillersAreFetchedAgain(t *testing.T) {
 	for _, restarts := range []bool{false, true} {
 		for _, withheld := range []bool{false, true} {
 			c := newFollowerFixture(t)
@@ -106,7 +106,7 @@ func TestFilledOffsetsAreAskedForAgain(t *testing.T) {
 	}
 }
 
-func TestHoleAtTheSourceIsNoDeletedKey(t *testing.T) {
+func TestHoleAtSourceIsNotTreatedAsDeletedKey(t *testing.T) {
 	c := newCompactedFixture(t)
 	c.put("a=1", "b=1")
 	c.copyAll()
@@ -117,7 +117,7 @@ func TestHoleAtTheSourceIsNoDeletedKey(t *testing.T) {
 	c.wantResult("")
 }
 
-func TestRecordsThatTheSourceHasLostAreDiscardedOnlyWithConsent(t *testing.T) {
+func TestRecordsLostAtSourceAreDiscardedOnlyWithConfirmation(t *testing.T) {
 	for _, lost := range [][]int64{nil, {0}, {5}} {
 		c := newRepairedFixture(t)
 		c.source.repair(lost...)

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestDeletionByAnEarlierRetentionIsChecked(t *testing.T) {
+func TestDeletionUnderPreviousRetentionTriggersRecheck(t *testing.T) {
 	short, long := Retention{time.Second, -1}, Retention{-1, -1}
 	log := func(r Retention, start int64) LogState { return LogState{Start: start, End: 9, Retention: r} }
 	check := func(f *Follower, asked, now LogState) {

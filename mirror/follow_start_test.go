@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestDeleteDelayLeavesOutAPause(t *testing.T) {
+func TestDeleteDelayExcludesClusterDowntime(t *testing.T) {
 	const downtime = 48 * time.Hour
 	now := time.UnixMilli(1e12)
 	cutoff := func(term time.Duration) time.Time { return now.Add(-term - downtime) }

@@ -157,7 +157,7 @@ func (c *followerFixture) wantFailure(reason FailureReason, at int64) {
 	}
 }
 
-func TestFollowerCopiesBatchesAsTheyAre(t *testing.T) {
+func TestFollowerCopiesBatchesUnchanged(t *testing.T) {
 	c := newFollowerFixture(t)
 	if p := c.Progress(c.now, c.local.State()); p.Known || p.Lag >= 0 || p.BytesLeft >= 0 {
 		t.Errorf("before any answer: %+v", p)
@@ -224,7 +224,7 @@ func TestFollowerFailsWhenTheSourceLosesRecords(t *testing.T) {
 	}
 }
 
-func TestFollowerGivesAStaleLeaderTime(t *testing.T) {
+func TestFollowerWaitsGracePeriodForStaleLeader(t *testing.T) {
 	c := newFollowerFixture(t)
 	c.source.write(1, 1, "a")
 	c.source.write(2, 1, "b")
@@ -262,7 +262,7 @@ func TestFollowerAcceptsEpochsThatWereCompactedAway(t *testing.T) {
 	}
 }
 
-func TestFollowerCoversAnEmptySource(t *testing.T) {
+func TestFollowerAdvancesToLogStartOfEmptySource(t *testing.T) {
 	for _, at := range []int64{1000, 1 << 40} {
 		c := newFollowerFixture(t)
 		c.source.start, c.source.end = at, at
@@ -279,7 +279,7 @@ func TestFollowerCoversAnEmptySource(t *testing.T) {
 	}
 }
 
-func TestFollowerCountsRecordsDeletedBeforeTheCopy(t *testing.T) {
+func TestFollowerCountsRecordsDeletedBeforeTheyWereFetched(t *testing.T) {
 	c := newFollowerFixture(t)
 	c.source.write(0, 10, "a")
 	c.catchUp()
@@ -304,7 +304,7 @@ func TestFollowerCopiesNoRecordThatItCountsAsMissed(t *testing.T) {
 }
 
 // The log start does not hide such records for good, because a crash or an election can lose it.
-func TestFirstBatchOfACopyHasNoRecordThatTheSourceHasDeleted(t *testing.T) {
+func TestFirstCopiedBatchOmitsRecordsBelowSourceLogStart(t *testing.T) {
 	c := newFollowerFixture(t)
 	c.source.write(0, 10, "a")
 	c.source.trim(7)
@@ -323,7 +323,7 @@ func TestFollowerFailsAtTheStartOfTheBatchThatDiverges(t *testing.T) {
 	c.wantFailure(Diverged, 10)
 }
 
-func TestFollowerCoversACompactedEndOnlyWithProof(t *testing.T) {
+func TestFollowerFillsCompactedTailOnlyAfterConclusiveFetch(t *testing.T) {
 	c := newFollowerFixture(t)
 	c.source.write(0, 1, "a")
 	c.source.write(1, 1, "b", "c")
@@ -342,7 +342,7 @@ func TestFollowerCoversACompactedEndOnlyWithProof(t *testing.T) {
 	c.catchUp()
 }
 
-func TestFollowerTakesTheRestOfABatchAcrossItsEnd(t *testing.T) {
+func TestFollowerAppendsTailOfBatchThatSpansLocalLogEnd(t *testing.T) {
 	c := newFollowerFixture(t)
 	c.source.write(0, 2, "a")
 	c.catchUp()
@@ -355,7 +355,7 @@ func TestFollowerTakesTheRestOfABatchAcrossItsEnd(t *testing.T) {
 	}
 }
 
-func TestFollowerStopsAtADamagedBatch(t *testing.T) {
+func TestFollowerStopsAtCorruptBatch(t *testing.T) {
 	for name, corrupt := range map[string]func(batch.Batch){
 		"records": func(b batch.Batch) { b[len(b)-2]++ },
 		"offset":  func(b batch.Batch) { b.SetBaseOffset(1 << 30) },
@@ -371,7 +371,7 @@ func TestFollowerStopsAtADamagedBatch(t *testing.T) {
 	}
 }
 
-func TestFollowerConvertsWhatKafkaSends(t *testing.T) {
+func TestFollowerConvertsLegacyMessageFormats(t *testing.T) {
 	paths, err := filepath.Glob("testdata/kafka-2.8/*.bin")
 	if err != nil || len(paths) == 0 {
 		t.Fatal(paths, err)
@@ -410,7 +410,7 @@ func TestFollowerConvertsWhatKafkaSends(t *testing.T) {
 	}
 }
 
-func TestLogStartFollowsAfterTheDelay(t *testing.T) {
+func TestLogStartFollowsSourceAfterDeleteDelay(t *testing.T) {
 	c, day := newFollowerFixture(t), LogStartPolicy{Follows: true, Delay: 24 * time.Hour}
 	c.source.write(0, 10, "a", "b", "c")
 	c.catchUp()
@@ -444,7 +444,7 @@ func TestLogStartFollowsAfterTheDelay(t *testing.T) {
 	after(0, LogStartPolicy{Follows: true}, 30, 0)
 }
 
-func TestLagGrowsWhileBehindOrUnanswered(t *testing.T) {
+func TestLagGrowsWhileBehindOrSourceIsUnresponsive(t *testing.T) {
 	c := newFollowerFixture(t)
 	c.source.write(0, 10, "a")
 	c.catchUp()

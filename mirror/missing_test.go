@@ -62,7 +62,7 @@ func checkMissing(t *testing.T, cases []missingCase) {
 	}
 }
 
-func TestMissingPermissionsEndWithTheirCures(t *testing.T) {
+func TestMissingPermissionsAreReportedUntilFixed(t *testing.T) {
 	own := func(p acl.Permission, principal, topic string) func(*Observed) {
 		return func(o *Observed) { o.Access.Local = o.Access.Local.With(topicRule(p, principal, topic)) }
 	}
@@ -109,7 +109,7 @@ func grant(rules ...acl.Binding) func(*Observed) {
 	return func(o *Observed) { o.Access.Local = o.Access.Local.With(rules...) }
 }
 
-func TestMissingACLsNeedAStandInForEachPrincipal(t *testing.T) {
+func TestIneffectiveACLsNeedAReplacementForEachPrincipal(t *testing.T) {
 	for _, p := range []acl.Permission{acl.Allow, acl.Deny} {
 		oneOfTwo := func(o *Observed) {
 			o.Access.NoCredentials = []string{"1", "2"}
@@ -123,7 +123,7 @@ func TestMissingACLsNeedAStandInForEachPrincipal(t *testing.T) {
 	}
 }
 
-func TestMissingPermissionsAreThoseOfClientsForEachOperation(t *testing.T) {
+func TestMissingPermissionsAreCheckedPerOperationForNonAdmins(t *testing.T) {
 	only := func(rules ...acl.Binding) func(*Observed) {
 		return func(o *Observed) {
 			o.Access = &ObservedAccess{Result: ACLsDisabled, Config: o.Access.Config}
@@ -138,7 +138,7 @@ func TestMissingPermissionsAreThoseOfClientsForEachOperation(t *testing.T) {
 	})
 }
 
-func TestMissingTransactionalIDs(t *testing.T) {
+func TestMissingTransactionalIDPermissionsAreReported(t *testing.T) {
 	id := allowRule("User:app", acl.Write, acl.TransactionalID, "tx")
 	deny := id
 	deny.Permission = acl.Deny
@@ -165,7 +165,7 @@ func TestMissingTransactionalIDs(t *testing.T) {
 	})
 }
 
-func TestMissingIsEmptyWithALeastPrivilegeLogin(t *testing.T) {
+func TestNothingIsMissingWithLeastPrivilegeMirrorUser(t *testing.T) {
 	o := completeMigration()
 	o.Access.Settings, o.Groups.All = nil, []ObservedGroup{{ID: "g", Topics: []string{"t"}}}
 	for _, b := range append(adminRules(),
@@ -179,7 +179,7 @@ func TestMissingIsEmptyWithALeastPrivilegeLogin(t *testing.T) {
 	}
 }
 
-func TestMissingHiddenTopicDoesNotWait(t *testing.T) {
+func TestHiddenTopicDoesNotBlockCutover(t *testing.T) {
 	o := completeMigration()
 	o.Hidden = []HiddenTopic{{Name: "pay"}}
 	if got := FindMissing(o); len(got) != 1 || got[0].BlocksCutover || !strings.Contains(got[0].Command, "exclude=__.*,pay") {
@@ -187,7 +187,7 @@ func TestMissingHiddenTopicDoesNotWait(t *testing.T) {
 	}
 }
 
-func TestMissingTopicsGroupsAndSchemasEndWithTheirCures(t *testing.T) {
+func TestMissingTopicsGroupsAndSchemasAreReportedUntilFixed(t *testing.T) {
 	uses := func(topic string, u SchemaUse) func(*Observed) {
 		return func(o *Observed) { o.Schemas[topic] = []SchemaUse{u} }
 	}

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestOffsetsAreDueAgainAfterALag(t *testing.T) {
+func TestGroupOffsetsMustSyncAgainAfterLag(t *testing.T) {
 	c := newFakeCluster(t, sourceTopic("a", 1))
 	c.poll()
 	m := c.target().Mirror

@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-func TestWhoseOffsetWinsAndWhichGoes(t *testing.T) {
+func TestOffsetHistoryDecidesOverwriteAndRemoval(t *testing.T) {
 	const never, always, ifCopiedFromHere = "never", "always", "if it was copied from here"
 	for _, tt := range []struct {
 		name       string
@@ -47,7 +47,7 @@ func TestWhoseOffsetWinsAndWhichGoes(t *testing.T) {
 	}
 }
 
-func TestOnlyTheCutOfTheRunningCopyMovesAnOffset(t *testing.T) {
+func TestOnlyTruncationByCurrentMirrorRewindsOffset(t *testing.T) {
 	p := metadata.Partition{LeaderEpoch: 207, Rewind: metadata.Rewind{Epoch: 200, To: 100}}
 	if cut, ok := TruncationOffset(&p); !ok || cut != 100 {
 		t.Errorf("got the cut %d, %v", cut, ok)
@@ -66,7 +66,7 @@ func TestOnlyTheCutOfTheRunningCopyMovesAnOffset(t *testing.T) {
 	}
 }
 
-func TestSpelledNames(t *testing.T) {
+func TestLiteralNamesExpandsFinitePatterns(t *testing.T) {
 	for list, want := range map[string][]string{
 		"":                     nil,
 		".*, shop-.*, a[^b]":   nil,

@@ -2,7 +2,7 @@ package mirror
 
 import "testing"
 
-func TestWhichOffsetsAreWritten(t *testing.T) {
+func TestDecideOffsetChoosesWhichOffsetsToCommit(t *testing.T) {
 	at := func(offset int64) Position { return Position{Offset: offset, LeaderEpoch: 3, Metadata: "m"} }
 	blind := func(offset int64) Position { return Position{Offset: offset, LeaderEpoch: -1, Metadata: "m"} }
 	still := func(p Position) SourceOffset { return SourceOffset{Position: p} }

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestEmptyOrUnresolvedFiltersAreRefused(t *testing.T) {
+func TestEmptyOrUnresolvedFiltersAreRejected(t *testing.T) {
 	stored := map[string]string{TopicsInclude: "a", TopicsExclude: "pii-.*", ACLsInclude: ".*"}
 	for _, c := range []struct{ name, value, want string }{
 		{TopicsInclude, "", "topics.include is empty"},
@@ -43,7 +43,7 @@ func TestStoredEmptyFilterKeepsItsMeaning(t *testing.T) {
 	}
 }
 
-func TestOnlyRiskyBrokerSettingsAreNamed(t *testing.T) {
+func TestOnlyRiskyBrokerSettingsAreReported(t *testing.T) {
 	longer := map[string]SourceSetting{"offsets.retention.minutes": {Value: "43200"}}
 	if notes := RiskyBrokerSettings(longer, config.Layers{}); len(notes) > 0 {
 		t.Errorf("copied offsets do not expire by default, but the notes are %v", notes)
@@ -72,7 +72,7 @@ func TestOnlyRiskyBrokerSettingsAreNamed(t *testing.T) {
 }
 
 // The controller may learn of a dead source only seconds after the leaders, or never.
-func TestFailingFetchIsNotCaughtUp(t *testing.T) {
+func TestMirrorWithFailingFetchIsNotCaughtUp(t *testing.T) {
 	s := private.Mirror{State: private.StateMirroring, Topics: []private.MirrorTopic{
 		{Partitions: []private.MirrorPartition{{Error: "connection refused"}}}, {},
 	}}

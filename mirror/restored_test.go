@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestRestoredClusterLosesOnlyRulesThatTheStandbyWouldHave(t *testing.T) {
+func TestRestoredClusterRemovesOnlyRulesTheStandbyWouldHaveCopied(t *testing.T) {
 	shared, revoked, deny := mayRead("a", "t"), mayRead("b", "t"), mayNotRead("c", "t")
 	excluded, unreadKind := mayRead("d", "private"), rateOf("a", 1)
 	topic := metadata.MirrorTopic{Name: "t", SourceID: uuid.UUID{1}, State: metadata.MirrorStopped}

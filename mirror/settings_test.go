@@ -29,7 +29,7 @@ func TestFiltersMatchWholeNames(t *testing.T) {
 	}
 }
 
-func TestBadSettingsAreNamed(t *testing.T) {
+func TestInvalidSettingsAreReportedByName(t *testing.T) {
 	for setting, want := range map[[2]string]string{
 		{"topic.include", "a"}:  "did you mean topics.include?",
 		{"colour", "red"}:       "valid settings are acls.exclude",

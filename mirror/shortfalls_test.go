@@ -35,7 +35,7 @@ func (c *fakeCluster) wantRetentionNotes(start int64, rejects bool, want ...stri
 	}
 }
 
-func TestReturnThatKeepsLessNeedsConsent(t *testing.T) {
+func TestFailbackWithStricterRetentionNeedsConfirmation(t *testing.T) {
 	const compact, plain, doubt = "cleanup.policy=compact", "cleanup.policy=delete", "compaction in this cluster may have removed"
 	failedBackPrimary(t, plain, "", "", "").wantRetentionNotes(3, false)
 	failedBackPrimary(t, compact, "retention.ms=5", "", "").wantRetentionNotes(3, false)
@@ -60,14 +60,14 @@ func TestReturnThatKeepsLessNeedsConsent(t *testing.T) {
 	}
 }
 
-func TestCutoverNamesTheGuardsThatStay(t *testing.T) {
+func TestCutoverReportsRemainingGuardSettings(t *testing.T) {
 	const compact, plain = "cleanup.policy=compact", "cleanup.policy=delete"
 	for _, c := range []*fakeCluster{failedBackPrimary(t, "", compact, plain, ""), failedBackPrimary(t, compact, "", plain, "")} {
 		wantNotes(t, c.do(c.target().StartCutover(c.now, false, 0)).Notes, "keeps retention.ms=-1, which a mirror set automatically")
 	}
 }
 
-func TestReturnMakesNoForbiddenCombination(t *testing.T) {
+func TestFailbackDoesNotCombineConflictingSettings(t *testing.T) {
 	const tiered = "local.retention.ms=50 remote.storage.enable=true"
 	for late, want := range map[string]string{"cleanup.policy=compact": "-1", "retention.ms=5": "100"} {
 		main := failedBackPrimary(t, "retention.ms=100", "", late, tiered)

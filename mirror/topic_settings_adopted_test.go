@@ -101,7 +101,7 @@ func (c *fakeCluster) wantStored(want string) {
 	}
 }
 
-func TestReturnCarriesOnlyWhatUsersHaveChanged(t *testing.T) {
+func TestFailbackCopiesOnlySettingsChangedByUsers(t *testing.T) {
 	const compact, cache = "cleanup.policy=compact", "karst.durability=cache"
 	const three, unset = cache + " flush.ms=1 segment.ms=2", "karst.durability flush.ms segment.ms"
 	// copied and lost are changes at the main site; early and late are changes at the standby,
@@ -151,7 +151,7 @@ func TestReturnCarriesOnlyWhatUsersHaveChanged(t *testing.T) {
 	}
 }
 
-func TestGuardsOfAFailoverAreNamedAndEndAfterTheReturn(t *testing.T) {
+func TestFailoverGuardSettingsAreReportedAndClearedAfterFailback(t *testing.T) {
 	const inherited = "*delete.retention.ms=86400000 *segment.ms=604800000"
 	main, standby := twoSites(t, "")
 	standby.mirrorFrom(main, "")
@@ -172,7 +172,7 @@ func TestGuardsOfAFailoverAreNamedAndEndAfterTheReturn(t *testing.T) {
 	standby.wantStored("cleanup.policy=compact " + inherited)
 }
 
-func TestUnmarkedSettingsStayTheTopicsOwn(t *testing.T) {
+func TestSettingsWithoutSetterRemainTopicOverrides(t *testing.T) {
 	main, standby := twoSites(t, "")
 	standby.mirrorFrom(main, "")
 	standby.alter("retention.ms=604800000 karst.durability=fsync") // as cluster level 4 has stored them
@@ -182,7 +182,7 @@ func TestUnmarkedSettingsStayTheTopicsOwn(t *testing.T) {
 		"*delete.retention.ms=86400000 karst.durability=fsync retention.ms=604800000 *segment.ms=604800000")
 }
 
-func TestWeakerDurabilityOfCopiesIsNamed(t *testing.T) {
+func TestWeakerDurabilityOfMirrorTopicsIsReported(t *testing.T) {
 	const fsync = "*karst.durability=fsync"
 	c := newFakeCluster(t, sourceTopic("a", 1, fsync), sourceTopic("b", 1, fsync))
 	c.apply(metadata.SetConfigs{
@@ -194,7 +194,7 @@ func TestWeakerDurabilityOfCopiesIsNamed(t *testing.T) {
 	wantNotes(t, c.poll().Skipped, "topic b has karst.durability=cache")
 }
 
-func TestRestoredMainSiteTakesTheStandbysNewerSettings(t *testing.T) {
+func TestRestoredPrimaryGetsStandbysNewerSettings(t *testing.T) {
 	main, standby := twoSites(t, "retention.ms=9")
 	standby.mirrorFrom(main, "segment.*")
 	standby.end(false)

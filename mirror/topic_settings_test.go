@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestRetentionStopsWhileAPolicyWithoutItWaits(t *testing.T) {
+func TestRetentionIsSuspendedWhileCompactOnlyPolicyIsPending(t *testing.T) {
 	for _, before := range []string{"cleanup.policy=delete", "cleanup.policy=compact,delete"} {
 		const policy = "cleanup.policy=compact"
 		c := newFakeCluster(t, sourceTopic("a", 1, "retention.ms=5", "retention.bytes=100", before))
@@ -22,7 +22,7 @@ func TestRetentionStopsWhileAPolicyWithoutItWaits(t *testing.T) {
 	}
 }
 
-func TestIdleRetentionDoesNotActUnderAnotherPolicy(t *testing.T) {
+func TestRetentionIgnoredAtSourceDoesNotDeleteLocally(t *testing.T) {
 	c := newFakeCluster(t, sourceTopic("a", 1, "*retention.ms=5", "cleanup.policy=archive"))
 	wantNotes(t, c.poll().Skipped, "cleanup.policy=archive", "retention.ms=5 is not copied")
 	c.wantSettings("a", "retention.ms=-1", "cleanup.policy=delete")
@@ -37,7 +37,7 @@ func TestIdleRetentionDoesNotActUnderAnotherPolicy(t *testing.T) {
 	c.wantSettings("c", "retention.ms=5")
 }
 
-func TestCompactionEndsAtOnceAndANewRetentionWaits(t *testing.T) {
+func TestCompactionStopsImmediatelyAndNewRetentionIsDelayed(t *testing.T) {
 	for policy, limit := range map[string]string{"compact": "-1", "compact,delete": "5"} {
 		c := newFakeCluster(t, sourceTopic("a", 1, "*retention.ms=5", "cleanup.policy="+policy))
 		c.poll()
@@ -50,7 +50,7 @@ func TestCompactionEndsAtOnceAndANewRetentionWaits(t *testing.T) {
 	}
 }
 
-func TestNumberOutOfRangeBecomesTheNearestWithOneNote(t *testing.T) {
+func TestOutOfRangeSettingIsClampedAndReportedOnce(t *testing.T) {
 	for given, want := range map[string]string{
 		"*delete.retention.ms=-1":  "delete.retention.ms=9223372036854775807",
 		"segment.bytes=2000":       "segment.bytes=1048576",

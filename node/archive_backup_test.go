@@ -10,7 +10,7 @@ import (
 )
 
 // The quorum is nil, so a proposal that passes the gate panics.
-func TestNoTransactionEndsWhileABackupHoldsTheGate(t *testing.T) {
+func TestBackupGateBlocksTransactionEnds(t *testing.T) {
 	q := gatedQuorum{gate: &backup.TxnGate{}}
 	if err := q.gate.HoldTxnEnds(t.Context()); err != nil {
 		t.Fatal(err)

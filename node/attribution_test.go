@@ -134,7 +134,7 @@ func TestBytesAreCountedByUserForAuthorizedScrapers(t *testing.T) {
 	}
 }
 
-func TestASlowSyncIsLoggedAndIntendedWaitsAreNot(t *testing.T) {
+func TestSlowRequestLogIncludesSyncsButNotIntentionalWaits(t *testing.T) {
 	testkit.SlowParallel(t)
 	const long = 2200 * time.Millisecond // above the threshold for slow requests
 	disk := vfs.NewFaulty(vfs.NewMem(1))

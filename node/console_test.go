@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestMetricsNeedALoginBeyondLoopback(t *testing.T) {
+func TestMetricsRequireAuthenticationOnNonLoopbackAddress(t *testing.T) {
 	secured := []string{
 		"listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT", "sasl.enabled.mechanisms=PLAIN", "super.users=User:ops",
 		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",

@@ -2,7 +2,7 @@ package node
 
 import "testing"
 
-func TestConnectionsLeaveDescriptorsToTheLogs(t *testing.T) {
+func TestConnectionLimitReservesFileDescriptorsForLogs(t *testing.T) {
 	for _, c := range []struct {
 		configured  int
 		descriptors uint64
@@ -21,7 +21,7 @@ func TestConnectionsLeaveDescriptorsToTheLogs(t *testing.T) {
 	}
 }
 
-func TestLogFilesGiveWayToConnections(t *testing.T) {
+func TestLogFileLimitShrinksAsConnectionsGrow(t *testing.T) {
 	for connections, want := range map[int]int{0: 50_000, 37_500: 50_000, 60_000: 27_500, 77_500: 10_000, 90_000: 10_000} {
 		if got := logFileLimit(connections, 100_000); got != want {
 			t.Errorf("beside %d connections: %d files, want %d", connections, got, want)

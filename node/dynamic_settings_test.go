@@ -78,7 +78,7 @@ func set(t *testing.T, adm *kadm.Client, name, value string, brokers ...int32) {
 }
 
 // What the log directories do by themselves is as configured, each setting in its place.
-func TestDirectoriesWorkAsConfigured(t *testing.T) {
+func TestLogDirSettingsAreApplied(t *testing.T) {
 	b, _, err := config.ParseBroker(map[string]string{
 		"log.cleaner.threads": "3", "log.cleaner.dedupe.buffer.size": "1000000", "log.cleaner.io.buffer.load.factor": "0.6",
 		"log.cleaner.io.max.bytes.per.second": "5000", "log.cleaner.backoff.ms": "700",
@@ -106,7 +106,7 @@ func TestDirectoriesWorkAsConfigured(t *testing.T) {
 }
 
 // What was set at run time counts when the logs are opened at the next start.
-func TestSettingsOfRunTimeCountAtTheNextStart(t *testing.T) {
+func TestDynamicSettingsApplyAfterRestart(t *testing.T) {
 	n := startNode(t, nil, "num.recovery.threads.per.data.dir=3")
 	if got := n.startupSettings().Storage.RecoveryThreads; got != 3 {
 		t.Errorf("%d threads", got)
@@ -118,7 +118,7 @@ func TestSettingsOfRunTimeCountAtTheNextStart(t *testing.T) {
 	testkit.Eventually(t, "seven threads", func() bool { return n.startupSettings().Storage.RecoveryThreads == 7 })
 }
 
-func TestSettingThatConflictsWithTheFileCancelsNoOther(t *testing.T) {
+func TestConflictingDynamicSettingDoesNotBlockOthers(t *testing.T) {
 	n := startNode(t, nil, "log.cleaner.max.compaction.lag.ms=10")
 	adm := n.admin(t)
 	set(t, adm, "log.cleaner.min.compaction.lag.ms", "20")
@@ -131,7 +131,7 @@ func TestSettingThatConflictsWithTheFileCancelsNoOther(t *testing.T) {
 
 // karst.disk.stall.ms: a directory whose disk does not come back from a write is given up, and told of as offline. The
 // setting is changed while the disk hangs.
-func TestStallLimitIsChangedAtRunTime(t *testing.T) {
+func TestDiskStallLimitIsDynamic(t *testing.T) {
 	open := make(chan struct{})
 	defer close(open)
 	f := vfs.NewFaulty(vfs.NewMem(1))
@@ -175,7 +175,7 @@ func TestStallLimitIsChangedAtRunTime(t *testing.T) {
 }
 
 // log.cleaner.threads and what else belongs to the cleaner: a broker that cleans nothing does from the moment it is told to.
-func TestCleanerIsSetAtRunTime(t *testing.T) {
+func TestLogCleanerSettingsAreDynamic(t *testing.T) {
 	n := startNode(t, nil, "log.cleaner.threads=0", "log.cleaner.backoff.ms=3600000", "log.segment.bytes=1048576")
 	adm := n.admin(t)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
@@ -217,7 +217,7 @@ func TestCleanerIsSetAtRunTime(t *testing.T) {
 
 // karst.cluster.advertise and karst.gossip.advertise: other brokers are told these addresses instead of those that were
 // bound, and reach the broker there.
-func TestOtherBrokersAreToldTheAdvertisedAddresses(t *testing.T) {
+func TestBrokersConnectThroughAdvertisedAddresses(t *testing.T) {
 	testkit.NeedsLoopbackHosts(t)
 	first := startNode(t, nil, "node.id=1", "karst.bootstrap=true", "karst.cluster.addr=0.0.0.0:0", "karst.gossip.addr=0.0.0.0:0",
 		"karst.cluster.advertise=127.0.0.2:0", "karst.gossip.advertise=127.0.0.3:0")

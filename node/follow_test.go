@@ -10,7 +10,7 @@ import (
 )
 
 // How followers fetch is what the settings say, each in its place.
-func TestFollowersFetchAsConfigured(t *testing.T) {
+func TestFollowerFetchSettingsAreApplied(t *testing.T) {
 	b, _, err := config.ParseBroker(map[string]string{
 		"replica.fetch.wait.max.ms": "123", "replica.fetch.min.bytes": "7", "replica.fetch.max.bytes": "4321",
 		"replica.fetch.response.max.bytes": "8765", "replica.fetch.backoff.ms": "37", "replica.socket.timeout.ms": "20000",

@@ -17,7 +17,7 @@ import (
 	"github.com/karstlog/karst/security/certs/certstest"
 )
 
-func TestHTTPSUsesTheListenerSettingsAndRenews(t *testing.T) {
+func TestHTTPSUsesListenerSettingsAndReloadsCertificate(t *testing.T) {
 	t.Parallel()
 	ca := certstest.NewCA("ca")
 	general, own, renewed := ca.Issue("general"), ca.Issue("own"), ca.Issue("own")
@@ -50,7 +50,7 @@ func TestHTTPSUsesTheListenerSettingsAndRenews(t *testing.T) {
 	testkit.Eventually(t, "the renewal", func() bool { return served(n).TLS.PeerCertificates[0].Equal(renewed.Cert) })
 }
 
-func TestPlainPortWarnsOfPasswords(t *testing.T) {
+func TestPlainHTTPPortWarnsAboutUnencryptedPasswords(t *testing.T) {
 	for _, c := range []struct {
 		addr, listeners string
 		warns           bool
@@ -74,7 +74,7 @@ func TestPlainPortWarnsOfPasswords(t *testing.T) {
 	}
 }
 
-func TestHTTPSAnswersWhileTheBrokerWaitsForItsCluster(t *testing.T) {
+func TestHTTPSRespondsWhileBrokerWaitsForCluster(t *testing.T) {
 	t.Parallel()
 	ca := certstest.NewCA("ca")
 	own := ca.Issue("broker")

@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/storage"
 )
 
-func TestAnyDoubtVoidsTheProof(t *testing.T) {
+func TestSuspectedLossMakesLogCompletenessUnverified(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		start storage.RunHistory

@@ -85,7 +85,7 @@ func (r *viewFixture) await(holds func(*readmodel.View) bool) {
 	})
 }
 
-func TestModelMeasuresLag(t *testing.T) {
+func TestClusterViewMeasuresConsumerLag(t *testing.T) {
 	const id = "g\xff"
 	r := newViewFixture(t, "karst.metrics.compat=exporter")
 	at := func(partition int32, offset int64) (o kadm.Offsets) {
@@ -119,7 +119,7 @@ func TestModelMeasuresLag(t *testing.T) {
 	r.await(func(v *readmodel.View) bool { return v.Lag == 0 })
 }
 
-func TestModelShowsMembersOfEachType(t *testing.T) {
+func TestClusterViewShowsMembersOfEachGroupType(t *testing.T) {
 	r := newViewFixture(t, "group.streams.initial.rebalance.delay.ms=0")
 	r.client(kgo.ConsumeTopics("t"), kgo.ConsumerGroup("classic"))
 	r.client(kgo.ConsumeTopics("t"), kgo.ConsumerGroup("consumer"), kgo.ServerSideBalancer())
@@ -141,7 +141,7 @@ func TestModelShowsMembersOfEachType(t *testing.T) {
 	}
 }
 
-func TestModelShowsClientTelemetry(t *testing.T) {
+func TestClusterViewShowsClientTelemetry(t *testing.T) {
 	r := newViewFixture(t, "telemetry.max.bytes=9000")
 	r.must(r.client().Request(t.Context(), &kmsg.AlterConfigsRequest{Resources: []kmsg.AlterConfigsRequestResource{{
 		ResourceType: kmsg.ConfigResourceTypeClientMetrics, ResourceName: "all",
@@ -163,7 +163,7 @@ func TestModelShowsClientTelemetry(t *testing.T) {
 	})
 }
 
-func TestModelKeepsHistoryWithinItsLimit(t *testing.T) {
+func TestClusterViewHistoryStaysWithinLimit(t *testing.T) {
 	for limit, kept := range map[string]bool{"0": false, "100000": true} {
 		r := newViewFixture(t, "karst.console.history.bytes="+limit)
 		r.await(func(v *readmodel.View) bool {

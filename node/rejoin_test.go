@@ -10,7 +10,7 @@ import (
 )
 
 // A move that stops halfway leaves a log that counts as gone, and the next one finishes the work.
-func TestMetadataIsSetAsideInPartsAndTwice(t *testing.T) {
+func TestMetadataQuarantineIsResumableAndRepeatable(t *testing.T) {
 	dir := t.TempDir()
 	left := fstest.MapFS{"cluster.a.old/raft.db": {}, "server-id": {}, "snapshots/1/meta.json": {}}
 	if err := os.CopyFS(dir, left); err != nil || !quorum.FilesMissing(dir) {

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestFailureOfAPartIsReportedOnce(t *testing.T) {
+func TestComponentFailureIsReportedOnce(t *testing.T) {
 	ctx, fail := context.WithCancelCause(t.Context())
 	defer fail(nil)
 	parts := &components{fail: fail}

@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-func TestADeletedAllowNamesWhatStillAllows(t *testing.T) {
+func TestDeletingAnAllowACLReportsOverlappingACLs(t *testing.T) {
 	gone := acl.Binding{
 		Type: acl.Topic, Name: "pay", Pattern: acl.Prefixed, Principal: "User:app", Host: "*", Operation: acl.Read,
 		Permission: acl.Allow,

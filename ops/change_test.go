@@ -11,7 +11,7 @@ import (
 )
 
 // A dry run changes nothing, and `done` follows an effect that a new client sees.
-func TestRunnerSaysDoneOnlyAfterTheConfirmation(t *testing.T) {
+func TestRunnerReportsDoneOnlyAfterConfirm(t *testing.T) {
 	for _, c := range []struct{ given, want string }{
 		{"", "ask apply confirm done"},
 		{"harmless", "apply confirm done"},
@@ -58,7 +58,7 @@ func TestRunnerSaysDoneOnlyAfterTheConfirmation(t *testing.T) {
 	}
 }
 
-func TestTimeAtAQuestionDoesNotCount(t *testing.T) {
+func TestTimeAtThePromptDoesNotCountTowardsTheTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := Runner{Timeout: time.Second, Prompt: func([]string) error { time.Sleep(time.Hour); return nil }}
 		if status, err := r.Run(t.Context(), Change{Losses: KnownLosses("all"), Apply: context.Cause}); status != Done {

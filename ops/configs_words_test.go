@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-func TestSettingsInWords(t *testing.T) {
+func TestExplainFormatsSettingsWithUnits(t *testing.T) {
 	for _, c := range [][3]string{
 		{"retention.ms", "604800000", "7 days"},
 		{"retention.ms", "7", "7 milliseconds"},
@@ -34,7 +34,7 @@ func TestSettingsInWords(t *testing.T) {
 }
 
 // Whoever opens a setting and saves it untouched changes nothing.
-func TestWordsAreReadBackExactly(t *testing.T) {
+func TestExplainedValuesRoundTrip(t *testing.T) {
 	for _, r := range []Resource{TopicResource("t"), BrokerResource(1)} {
 		for _, o := range config.Options(r.Scope()) {
 			for _, value := range []string{o.Default, "-1", "1", "1000", "1536", "60000", "86400001", "1073741824"} {

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-func TestLockoutIsTheLossOfTheLastAdministrator(t *testing.T) {
+func TestLockoutIsDetectedWhenTheLastAdministratorLosesAccess(t *testing.T) {
 	grant := func(principal string) acl.Binding {
 		return acl.Binding{
 			Type: acl.Cluster, Name: acl.ClusterName, Pattern: acl.Literal, Principal: principal, Host: acl.Wildcard,

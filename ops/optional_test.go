@@ -22,7 +22,7 @@ func (p brokerWithPermissions) Request(_ context.Context, req kmsg.Request) (kms
 	return req.ResponseKind(), nil
 }
 
-func TestOptionalQuestionIsAskedUnlessForbidden(t *testing.T) {
+func TestOptionalRequestIsSentUnlessForbidden(t *testing.T) {
 	for broker, forbidden := range map[brokerWithPermissions]bool{0: true, 1 << acl.Describe: false, math.MinInt32: false} {
 		_, err := kmsg.NewPtrDescribeLogDirsRequest().RequestWith(t.Context(), Optional(broker))
 		if fault.IsDenied(err) != forbidden {

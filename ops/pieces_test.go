@@ -23,7 +23,7 @@ func manyNames(n, length int) (names []string) {
 	return names
 }
 
-func TestLongListsFitTheBrokersLimit(t *testing.T) {
+func TestChunkedRequestsFitTheBrokersSizeLimit(t *testing.T) {
 	broker := chunkedRequestor(func(_ context.Context, req kmsg.Request) (kmsg.Response, error) {
 		if len(req.AppendTo(nil)) > 4<<20 {
 			return nil, io.EOF
@@ -43,7 +43,7 @@ func TestLongListsFitTheBrokersLimit(t *testing.T) {
 	}
 }
 
-func TestLongListsTellAFailedRequestOnce(t *testing.T) {
+func TestFailedChunkIsReportedOnce(t *testing.T) {
 	names := manyNames(20_000, 100) // four pieces
 	got, failure := InChunks(t.Context(), func(_ context.Context, some ...string) (map[string]error, error) {
 		if some[0] == names[0] {
@@ -68,7 +68,7 @@ func TestLongListsTellAFailedRequestOnce(t *testing.T) {
 	}
 }
 
-func TestAChangeInPiecesKeepsItsEarlierOutcomes(t *testing.T) {
+func TestChunkedChangeKeepsOutcomesBeforeAFailure(t *testing.T) {
 	got, err := alterInChunks([][]string{{"a"}, {"b"}, {"c"}}, strings.Clone, func(some []string) ([]TopicOutcome, error) {
 		if some[0] == "b" {
 			return nil, io.EOF
@@ -80,7 +80,7 @@ func TestAChangeInPiecesKeepsItsEarlierOutcomes(t *testing.T) {
 	}
 }
 
-func TestSettingsOfManyTopicsChangeInPieces(t *testing.T) {
+func TestConfigsOfManyTopicsAreAlteredInChunks(t *testing.T) {
 	var req kmsg.IncrementalAlterConfigsRequest
 	for _, name := range manyNames(40_000, 200) {
 		req.Resources = append(req.Resources, AlterResource(TopicResource(name), TopicResource(name).Set("1", "k")))

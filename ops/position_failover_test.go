@@ -15,7 +15,7 @@ import (
 )
 
 // A change of leaders is waited for, but not for ever, and nothing else is.
-func TestQuestionsOutlastAFailover(t *testing.T) {
+func TestRequestsAreRetriedDuringALeaderChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		asked := 0
 		err := retryFailover(t.Context(), time.Minute, func() error {

@@ -37,7 +37,7 @@ func TestPositionGrammar(t *testing.T) {
 	}
 }
 
-func TestPositionsBecomeOffsets(t *testing.T) {
+func TestPositionsResolveToOffsets(t *testing.T) {
 	logs := []PartitionLog{
 		{TopicPartition: TopicPartition{"t", 0}, Start: 5, End: 20}, {TopicPartition: TopicPartition{"t", 1}, Start: 0, End: 3},
 	}

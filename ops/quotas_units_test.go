@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestLimitsAreReadInTheUnitOfTheirQuota(t *testing.T) {
+func TestParseQuotaUsesTheUnitOfEachQuota(t *testing.T) {
 	for in, want := range map[string]float64{
 		"produce=10MiB/s": 10 << 20, "consume=1000": 1000, "produce=60KiB/m": 1024, "request=50%": 50, "mutation=30/m": 0.5,
 	} {
@@ -16,7 +16,7 @@ func TestLimitsAreReadInTheUnitOfTheirQuota(t *testing.T) {
 	}
 }
 
-func TestRatesCarryUnits(t *testing.T) {
+func TestParseRateAcceptsUnits(t *testing.T) {
 	for in, want := range map[string]Rate{
 		"": {}, "max": {}, "100/s": {RecordsPerSecond: 100}, "600/m": {RecordsPerSecond: 10},
 		"10MiB/s": {BytesPerSecond: 10 << 20},

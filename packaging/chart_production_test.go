@@ -51,7 +51,7 @@ type ruleFile struct {
 	} `json:"groups"`
 }
 
-func TestChartHasTheRulesOfKctlForItsOwnJob(t *testing.T) {
+func TestChartIncludesKctlAlertRulesForItsOwnJob(t *testing.T) {
 	t.Parallel()
 	r := render(t, "chart", "--set", "monitoring.podMonitor=true,monitoring.rules=true,monitoring.labels.team=a")
 	job := `job="` + r.monitor.Spec.Endpoints[0].Relabelings[0].Replacement + `"`
@@ -95,7 +95,7 @@ func TestChartLetsPrometheusVerifyEveryBroker(t *testing.T) {
 	}
 }
 
-func TestChartLeavesTheRackToWhoeverSetsIt(t *testing.T) {
+func TestChartDoesNotOverrideAConfiguredRack(t *testing.T) {
 	t.Parallel()
 	for value, want := range map[string]string{
 		`replicas=3`:                 "KARST_BROKER_RACK",

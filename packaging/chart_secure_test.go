@@ -107,7 +107,7 @@ func (p *project) runJob(r *release) {
 	run(t, c.exec(slices.Concat(c.config.Entrypoint, spec.Args)...)...)
 }
 
-func TestChartGivesEachListenerItsProtocol(t *testing.T) {
+func TestChartSetsTheProtocolOfEachListener(t *testing.T) {
 	t.Parallel()
 	r := renderSecured(t, "--set-json", `api={"rest":true},extraListeners=[
 		{"name":"SSL","port":9094,"advertised":"k{index}.example.org:1","clientAuth":"required","service":{"type":"LoadBalancer"}},

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestChartGivesTheBrokersTheirStore(t *testing.T) {
+func TestChartConfiguresTheObjectStore(t *testing.T) {
 	t.Parallel()
 	r := render(t, "chart", "--set-json",
 		`store={"url":"s3://acme/karst","endpoint":"https://s3.example.org","region":"r1","role":true,`+
@@ -37,7 +37,7 @@ func TestChartGivesTheBrokersTheirStore(t *testing.T) {
 	}
 }
 
-func TestChartMountsTheStoresDirectory(t *testing.T) {
+func TestChartMountsTheObjectStoreDirectory(t *testing.T) {
 	t.Parallel()
 	r := render(t, "chart", "--set-json", `store={"url":"file:///mnt/karst","existingClaim":"nfs"}`)
 	claims := map[string]string{}

@@ -157,7 +157,7 @@ func (r *release) volumes(t *testing.T) map[string]string {
 	return dirs
 }
 
-func TestChartObjectsFitTogether(t *testing.T) {
+func TestChartObjectsAreConsistent(t *testing.T) {
 	t.Parallel()
 	run(t, "helm", "lint", "--strict", "chart")
 	r := render(t, "chart")
@@ -201,7 +201,7 @@ func TestChartServesTheRegistryUnlessAListenerHasItsPort(t *testing.T) {
 	}
 }
 
-func TestChartRefusesWrongValues(t *testing.T) {
+func TestChartRejectsInvalidValues(t *testing.T) {
 	t.Parallel()
 	for value, cause := range map[string]string{
 		`replicaCount=3`:           "'replicaCount' not allowed",
@@ -232,7 +232,7 @@ func TestChartRefusesWrongValues(t *testing.T) {
 	}
 }
 
-func TestChartRunsAndRestartsPodByPod(t *testing.T) {
+func TestChartRunsAndSurvivesARollingRestart(t *testing.T) {
 	t.Parallel()
 	r := render(t, "chart", "--values", "testdata/values.yaml")
 	p := newProject(t, r.pods(t)).up()

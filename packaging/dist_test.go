@@ -178,9 +178,9 @@ func TestGoInstall(t *testing.T) {
 	contains(t, run(t, dir+"/kctl", "version"), " 1.2.3\n")
 }
 
-// TestOtherModulesBuildWithIt builds a module that imports karsttest and replaces nothing but this
+// TestExternalModuleBuildsAgainstThisOne builds a module that imports karsttest and replaces nothing but this
 // tree: what go.mod pins must fit together without help.
-func TestOtherModulesBuildWithIt(t *testing.T) {
+func TestExternalModuleBuildsAgainstThisOne(t *testing.T) {
 	tree, err := filepath.Abs("..")
 	check(t, err)
 	dir := t.TempDir()

@@ -55,7 +55,7 @@ func (c *container) requireUID(uid string) {
 }
 
 // The released image had its addresses and --data in its command, so they won over the variables.
-func TestVolumesOfTheReleasedImage(t *testing.T) {
+func TestVolumesOfTheReleasedImageStillWork(t *testing.T) {
 	t.Parallel()
 	released := run(t, "../scripts/released.sh", "3b7efb8") // 0.1.0
 	for name, env := range map[string]variables{
@@ -88,7 +88,7 @@ func TestApacheCluster(t *testing.T) {
 	})
 }
 
-func TestBitnami(t *testing.T) {
+func TestBitnamiImageCompatibility(t *testing.T) {
 	withInputs(t, "compose-bitnami.yml", func(t *testing.T, path string) {
 		p := newProject(t, readCompose(t, path)).up()
 		p.containers["setup"].requireSuccess()
@@ -108,14 +108,14 @@ func TestBitnamiInitContainer(t *testing.T) {
 	contains(t, run(t, "ps", "-o", "args=", fmt.Sprint(p.containers["kafka"].programs()[0])), "kafka") // its liveness probe
 }
 
-func TestConfluent(t *testing.T) {
+func TestConfluentImageCompatibility(t *testing.T) {
 	t.Parallel()
 	p := newProject(t, readCompose(t, "testdata/compose-confluent.yml")).up()
 	p.requireServing("localhost:9092", "broker:29092")
 	p.requireDataPersists("localhost:9092")
 }
 
-func TestWurstmeister(t *testing.T) {
+func TestWurstmeisterImageCompatibility(t *testing.T) {
 	withInputs(t, "compose-wurstmeister.env", func(t *testing.T, path string) {
 		p, c := single(t, service{
 			Image: compatImage, Command: words{"start-kafka.sh"}, Environment: readEnvFile(t, path),
@@ -147,7 +147,7 @@ func (c *container) requireExit(status int, cause ...string) {
 	c.process = nil
 }
 
-func TestVolumeOfAnotherUser(t *testing.T) {
+func TestVolumeOwnedByAnotherUser(t *testing.T) {
 	t.Parallel()
 	p := newProject(t, services{"kafka": {Image: compatImage, Ports: []string{"9092:9092"}, Volumes: []string{"data:/bitnami/kafka"}}})
 	run(t, "install", "-d", "-m", "700", "-o", "1000", "-g", "1000", p.volume("data"))
@@ -160,7 +160,7 @@ func TestVolumeOfAnotherUser(t *testing.T) {
 	p.requireDataPersists("localhost:9092")
 }
 
-func TestBindMountOfRoot(t *testing.T) {
+func TestBindMountOwnedByRoot(t *testing.T) {
 	t.Parallel()
 	p := newProject(t, services{"kafka": {Image: plainImage, Volumes: []string{"data:/data"}}})
 	run(t, "install", "-d", "-m", "755", p.volume("data"))

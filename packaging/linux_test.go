@@ -20,7 +20,7 @@ func systemCalls(t *testing.T, name string, set map[string]bool, allowed bool) {
 	}
 }
 
-func TestUnitIsHardenedAndAllowsTheBrokersCalls(t *testing.T) {
+func TestSystemdUnitIsHardenedAndAllowsRequiredSyscalls(t *testing.T) {
 	t.Parallel()
 	run(t, "systemd-analyze", "security", "--offline=true", "--threshold=20", "linux/karst.service")
 	allowed := map[string]bool{}

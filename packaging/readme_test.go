@@ -55,7 +55,7 @@ func (c clone) interrupt(p *process) {
 	})
 }
 
-func TestMakeRunAdvice(t *testing.T) {
+func TestCommandsPrintedByMakeRunWork(t *testing.T) {
 	t.Parallel()
 	c := newClone(t)
 	p, lines := c.serve("make run", "next:", consoleLine)
@@ -67,7 +67,7 @@ func TestMakeRunAdvice(t *testing.T) {
 	c.interrupt(p)
 }
 
-func TestMakeClusterAdvice(t *testing.T) {
+func TestCommandsPrintedByMakeClusterWork(t *testing.T) {
 	t.Parallel()
 	c := newClone(t)
 	p, lines := c.serve("make cluster", "no record is lost:", "Ctrl-C")
@@ -138,7 +138,7 @@ func TestReadme(t *testing.T) {
 	c.formsCluster(machines)
 }
 
-func TestGoTestOfTheManual(t *testing.T) {
+func TestGoTestExampleInTheManual(t *testing.T) {
 	t.Parallel()
 	c := newClone(t)
 	write(t, c.dir+"/orders/orders_test.go", manualBlock(t, "package orders"))

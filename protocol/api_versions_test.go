@@ -40,7 +40,7 @@ func ranges(r *kmsg.ApiVersionsResponse) (out []keyRange) {
 	return out
 }
 
-func TestApiVersionsListsTheTable(t *testing.T) {
+func TestApiVersionsListsRegisteredAPIs(t *testing.T) {
 	isKctl := metadataRoute()
 	isKctl.Key, isKctl.Min, isKctl.Max = 10001, 0, 0
 	_, addr := serve(t, ServerOptions{APIs: []API{metadataRoute(), isKctl, RouteProduce(0, 13, nil)}})
@@ -58,7 +58,7 @@ func TestApiVersionsListsTheTable(t *testing.T) {
 }
 
 // The answer to a version from the future is in version 0 and names the range of this API; the connection stays open.
-func TestApiVersionsTooNewIsAnsweredInVersionZero(t *testing.T) {
+func TestTooNewApiVersionsGetsVersionZeroResponse(t *testing.T) {
 	_, addr := serve(t, ServerOptions{APIs: []API{metadataRoute()}})
 	c := dial(t, addr)
 	for _, rest := range [][]byte{{0}, {0, 2, 'x', 2, '1', 0}, {}} {

@@ -20,7 +20,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-func TestAnswersLeaveInRequestOrder(t *testing.T) {
+func TestResponsesAreSentInRequestOrder(t *testing.T) {
 	p := newParked()
 	heartbeat := Route(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) { p.park(c) })
 	_, addr := serve(t, ServerOptions{APIs: []API{heartbeat, metadataRoute()}})
@@ -47,7 +47,7 @@ func TestAnswersLeaveInRequestOrder(t *testing.T) {
 	}
 }
 
-func TestSecondAnswerPanics(t *testing.T) {
+func TestSecondResponsePanics(t *testing.T) {
 	got := make(chan any, 1)
 	meta := Route(0, 13, func(c *Call, _ *kmsg.MetadataRequest) {
 		c.Reply(kmsg.NewPtrMetadataResponse())
@@ -64,7 +64,7 @@ func TestSecondAnswerPanics(t *testing.T) {
 }
 
 // No bytes for acks=0, and the answers behind it are not held up; one that fails closes the connection.
-func TestProduceWithoutAcksHasNoAnswer(t *testing.T) {
+func TestProduceWithAcksZeroGetsNoResponse(t *testing.T) {
 	route := RouteProduce(0, 13, func(c *Call, r *ProduceRequest) {
 		switch {
 		case r.Topics[0].Name == "bad":
@@ -147,7 +147,7 @@ func TestReleasedBodyIsPoisoned(t *testing.T) {
 	c.readResponse()
 }
 
-func TestLaterRunsOnTheConnectionAndMayBeCalledUnderLocks(t *testing.T) {
+func TestScheduleRunsOnTheConnectionAndMayBeCalledUnderLocks(t *testing.T) {
 	p := newParked()
 	route := RouteFetch(0, 18, func(c *Call, _ *FetchRequest) { p.park(c) })
 	_, addr := serve(t, ServerOptions{APIs: []API{route}})
@@ -252,7 +252,7 @@ func TestHeaderVariants(t *testing.T) {
 }
 
 // Each of these ends its own connection and no other.
-func TestWhatCannotBeServedClosesTheConnection(t *testing.T) {
+func TestInvalidRequestClosesTheConnection(t *testing.T) {
 	_, addr := serve(t, ServerOptions{APIs: []API{metadataRoute(), RouteProduce(3, 13, nil), RouteFetch(4, 18, nil)}})
 	meta := func(version int, rest ...[]byte) []byte {
 		return rawFrame(append([][]byte{be16(3), be16(version), be32(1), be16(1), []byte("x")}, rest...)...)
@@ -294,7 +294,7 @@ func TestWhatCannotBeServedClosesTheConnection(t *testing.T) {
 	}
 }
 
-func TestGoodRequestsBeforeABadOneAreAnswered(t *testing.T) {
+func TestValidRequestsBeforeAnInvalidOneGetResponses(t *testing.T) {
 	_, addr := serve(t, ServerOptions{APIs: []API{metadataRoute()}})
 	c := dial(t, addr)
 	c.send(request(1, metadata()), request(2, metadata()), rawFrame(be16(9999), be16(0), be32(3), be16(-1)))
@@ -303,7 +303,7 @@ func TestGoodRequestsBeforeABadOneAreAnswered(t *testing.T) {
 	c.closed()
 }
 
-func TestRequestByteByByte(t *testing.T) {
+func TestRequestSentByteByByteIsServed(t *testing.T) {
 	route := RouteProduce(3, 13, func(c *Call, r *ProduceRequest) {
 		c.ReplyProduce(&ProduceResponse{Topics: []ProduceTopicResult{{Name: string(r.Topics[0].Partitions[0].Records)}}})
 	})
@@ -371,7 +371,7 @@ func TestFramesOfAllSizes(t *testing.T) {
 
 // A burst of large answers leaves piece by piece, although nothing of it lies in memory: the reader goes on only when
 // less than a megabyte of answers is ready. The third request is being worked on while the first answer is read.
-func TestLargeAnswersLeaveBeforeTheBurstIsServed(t *testing.T) {
+func TestLargeResponsesAreSentBeforeAllPipelinedRequestsAreServed(t *testing.T) {
 	read := make(chan struct{})
 	route := RouteProduce(0, 13, func(c *Call, r *ProduceRequest) {
 		if r.Topics[0].Name == "last" {
@@ -399,7 +399,7 @@ func TestLargeAnswersLeaveBeforeTheBurstIsServed(t *testing.T) {
 }
 
 // Requests that were read of a client which has gone are not served any more.
-func TestNothingIsDoneForAClientThatHasGone(t *testing.T) {
+func TestBufferedRequestsOfDisconnectedClientAreSkipped(t *testing.T) {
 	var served atomic.Int32
 	t.Cleanup(func() { // once the server has ended
 		if n := served.Load(); n != 1 {

@@ -28,7 +28,7 @@ func followerFetch() *FetchRequest {
 	}
 }
 
-func TestFollowerFetchIsWhatKmsgReads(t *testing.T) {
+func TestKmsgDecodesFollowerFetch(t *testing.T) {
 	frame := AppendFollowerFetch(nil, 42, followerFetch())
 	if n := binary.BigEndian.Uint32(frame); int(n) != len(frame)-4 {
 		t.Fatalf("size %d of a frame of %d bytes", n, len(frame))
@@ -52,7 +52,7 @@ func TestFollowerFetchIsWhatKmsgReads(t *testing.T) {
 }
 
 // A request is reused, and the next may come from a release that sends fewer tags.
-func TestFollowerFetchIsWhatTheLeaderDecodes(t *testing.T) {
+func TestFollowerFetchRequestRoundTrip(t *testing.T) {
 	tagged := followerFetch()
 	for _, topic := range tagged.Topics {
 		for i := range topic.Partitions {
@@ -91,7 +91,7 @@ func encodedFollowerResponse(r *FetchResponse) []byte {
 	return p.buf[p.writeFrameHeader(42, true)+4:]
 }
 
-func TestFollowerDecodesWhatTheLeaderAnswers(t *testing.T) {
+func TestFollowerFetchResponseRoundTrip(t *testing.T) {
 	var got FollowerFetchResponse
 	for range 2 { // into the same memory
 		corr, err := got.Decode(encodedFollowerResponse(followerResponse()))
@@ -112,7 +112,7 @@ func TestFollowerDecodesWhatTheLeaderAnswers(t *testing.T) {
 	}
 }
 
-func FuzzFollowerAnswer(f *testing.F) {
+func FuzzFollowerFetchResponse(f *testing.F) {
 	f.Add(encodedFollowerResponse(followerResponse()))
 	f.Add(encodedFollowerResponse(&FetchResponse{ErrorCode: 71}))
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -108,7 +108,7 @@ func setIf[T any](has bool, field *T, value T) {
 	}
 }
 
-func TestFetchRequestIsWhatKmsgWrites(t *testing.T) {
+func TestFetchRequestDecodingMatchesKmsg(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		version := rapid.Int16Range(0, 18).Draw(t, "version")
 		msg := genFetchRequest(t, version)
@@ -172,7 +172,7 @@ func fetchResultMsg(version int16, p FetchPartitionResult, records []byte) kmsg.
 	return m
 }
 
-func TestFetchResponseIsWhatKmsgWrites(t *testing.T) {
+func TestFetchResponseEncodingMatchesKmsg(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		version := rapid.Int16Range(0, 18).Draw(t, "version")
 		msg := kmsg.NewPtrFetchResponse()

@@ -13,7 +13,7 @@ import (
 // The kernel counts a packet against the receive buffer until its last byte is read. So a few
 // unread bytes can keep the window shut, and a reader that waits for more of them waits for ever.
 // How much a socket holds differs, so the second frame begins at many places.
-func TestLargeFrameBehindAShutWindowIsRead(t *testing.T) {
+func TestLargeFrameIsReadDespiteZeroTCPWindow(t *testing.T) {
 	testkit.Slow(t)
 	paused := make(chan struct{})
 	route := RouteProduce(3, 13, func(c *Call, r *ProduceRequest) {

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/internal/memory"
 )
 
-func TestAShortRequestPinsNoChunk(t *testing.T) {
+func TestShortRequestDoesNotPinAChunkBuffer(t *testing.T) {
 	client, server := net.Pipe()
 	defer func() { _ = client.Close() }()
 	pool := memory.NewPool("small", 1<<20)

@@ -196,7 +196,7 @@ func TestHostileBodiesDoNotAllocate(t *testing.T) {
 }
 
 // The hot decoders' arrays grow with what is read.
-func TestHotDecodersDoNotAllocateForClaims(t *testing.T) {
+func TestProduceAndFetchDecodersDoNotAllocateForDeclaredLengths(t *testing.T) {
 	zeros := make([]byte, 256<<10)
 	for _, lead := range []string{"\x01\x01", "\x80\x80\x40", "\xff\xff\x3f", "\xff\xff\xff\xff\x07", "\x00\x0f\xff\xff", "\x7f\xff\xff\xff"} {
 		for at := 0; at < 40; at += 3 {

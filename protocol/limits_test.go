@@ -18,7 +18,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-func TestHalfFrameIsCutOff(t *testing.T) {
+func TestPartialFrameTimesOut(t *testing.T) {
 	_, addr := serve(t, ServerOptions{APIs: []API{metadataRoute()}, StallTimeout: 50 * time.Millisecond})
 	half := request(1, produce(7, 1, "t", make([]byte, 1000)))[:500]
 	for _, send := range [][]byte{{0}, half, append(be32(50<<20), make([]byte, 100)...)} {
@@ -68,7 +68,7 @@ func TestConnectionIsNotIdleJustBeforeItsResponseIsWritten(t *testing.T) {
 }
 
 // A client that asks and never reads is cut off; until then it costs its requests in flight and no one else anything.
-func TestClientThatDoesNotReadIsCutOff(t *testing.T) {
+func TestClientThatDoesNotReadIsDisconnected(t *testing.T) {
 	testkit.Slow(t)
 	big := kmsg.NewPtrMetadataResponse()
 	name := string(bytes.Repeat([]byte("x"), 30_000))
@@ -98,7 +98,7 @@ func TestClientThatDoesNotReadIsCutOff(t *testing.T) {
 }
 
 // Memory is taken for what arrives, not for what is announced.
-func TestGreedyConnectionsStayUnderTheBudget(t *testing.T) {
+func TestAnnouncedLargeFramesStayWithinMemoryBudget(t *testing.T) {
 	const budget = 8 << 20
 	s, addr := serve(t, ServerOptions{APIs: []API{metadataRoute()}, MemoryBudget: budget})
 	n := 1000
@@ -146,7 +146,7 @@ func TestOnlyListedAddressesConnect(t *testing.T) {
 	listed.readResponse()
 }
 
-func TestConnectionLimitsResetTheNewOne(t *testing.T) {
+func TestConnectionOverTheLimitIsReset(t *testing.T) {
 	tests := []struct {
 		name string
 		opts ServerOptions
@@ -215,7 +215,7 @@ func TestStopEndsParkedAndWaitingCalls(t *testing.T) {
 
 // A client that has had no answer sees a connection that broke, when the server stops: the end of a stream in its place looks
 // like settings that do not fit, after which franz-go does not try again. One that was answered sees the stream end.
-func TestStopResetsWhoHadNoAnswer(t *testing.T) {
+func TestShutdownResetsConnectionsThatGotNoResponse(t *testing.T) {
 	p := newParked()
 	park := Route(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) { p.park(c) })
 	s, err := NewServer(ServerOptions{APIs: []API{park, metadataRoute()}, Listeners: []ListenerOptions{{Name: "A", Addr: "127.0.0.1:0"}}})
@@ -266,7 +266,7 @@ func (c *countingConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-func TestBurstOfAnswersLeavesWithOneWrite(t *testing.T) {
+func TestPipelinedResponsesShareOneWrite(t *testing.T) {
 	nl, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -302,7 +302,7 @@ func (l *failingListener) Accept() (net.Conn, error) {
 	return l.Listener.Accept()
 }
 
-func TestAcceptGoesOnAfterRunningOutOfDescriptors(t *testing.T) {
+func TestAcceptContinuesAfterRunningOutOfFileDescriptors(t *testing.T) {
 	nl, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -315,7 +315,7 @@ func TestAcceptGoesOnAfterRunningOutOfDescriptors(t *testing.T) {
 }
 
 // One that sends without end does not starve another.
-func TestFloodLeavesOthersTheirTurn(t *testing.T) {
+func TestFloodingClientDoesNotStarveOthers(t *testing.T) {
 	_, addr := serve(t, ServerOptions{APIs: []API{metadataRoute()}})
 	flood, other := dial(t, addr), dial(t, addr)
 	burst := bytes.Repeat(request(1, metadata()), 1000)

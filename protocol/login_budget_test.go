@@ -28,7 +28,7 @@ func serveWithOpenSASL(t *testing.T, o ServerOptions) (*Server, string) {
 
 func usedPreauthSlots(s *Server) int { n, _ := s.opts.Preauth.Used(); return n }
 
-func TestSilentConnectionGivesWayAtEveryLimit(t *testing.T) {
+func TestIdleUnauthenticatedConnectionIsEvictedAtEveryLimit(t *testing.T) {
 	t.Parallel()
 	const limit = 8
 	for name, o := range map[string]ServerOptions{
@@ -58,7 +58,7 @@ func TestSilentConnectionGivesWayAtEveryLimit(t *testing.T) {
 	}
 }
 
-func TestWhatAConnectionKeepsCountsUntilItsLogin(t *testing.T) {
+func TestConnectionMemoryIsChargedUntilAuthentication(t *testing.T) {
 	t.Parallel()
 	s, addr := serveWithOpenSASL(t, ServerOptions{})
 	p, name := dial(t, addr), strings.Repeat("x", 100<<10)

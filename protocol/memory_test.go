@@ -32,7 +32,7 @@ func exhaust(t *testing.T, p *memory.Pool) *memory.Reservation {
 }
 
 // The test holds the pool in place of slow clients, whom the server would disconnect in the end.
-func TestRequestsThatHaveArrivedPassThoseThatTrickle(t *testing.T) {
+func TestCompleteRequestsOvertakeSlowlyArrivingOnes(t *testing.T) {
 	s, addr := serve(t, ServerOptions{APIs: []API{produceRoute()}, Memory: smallBudget()})
 	slow := exhaust(t, s.buffers.Large)
 	huge := request(1, produce(7, 1, "t", make([]byte, 20<<20))) // more than the pool
@@ -161,7 +161,7 @@ func (m readerRange) Append(dst []byte) ([]byte, error) {
 	return append(dst, b...), err
 }
 
-func TestResponsesAreWholeWithoutWriteBuffers(t *testing.T) {
+func TestResponsesAreCompleteWithoutWriteBuffers(t *testing.T) {
 	var chunks [][]byte
 	for i, n := range []int{1, 5000, 5000, smallWriteBytes - 1, smallWriteBytes, 3 * smallWriteBytes, 20_000, 100_001} {
 		chunks = append(chunks, bytes.Repeat([]byte{byte(i), 1, 2}, n)[:n])
@@ -193,7 +193,7 @@ func TestResponsesAreWholeWithoutWriteBuffers(t *testing.T) {
 	}
 }
 
-func TestCachedNamesAreCharged(t *testing.T) {
+func TestInternedNamesAreChargedToMemoryBudget(t *testing.T) {
 	pool := memory.NewPool("", 20<<10)
 	in := interner{account: memory.Account{Pool: pool, Free: unchargedNameBytes}}
 	for i := range maxInterned {
@@ -204,7 +204,7 @@ func TestCachedNamesAreCharged(t *testing.T) {
 	}
 }
 
-func TestRequestWithManyPartitionsWaitsForItsTurn(t *testing.T) {
+func TestRequestWithManyPartitionsWaitsForBigBodySlot(t *testing.T) {
 	got := make(chan int, 1)
 	route := RouteProduce(3, 13, func(c *Call, r *ProduceRequest) {
 		if c.hasBigBodySlot {

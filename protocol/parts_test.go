@@ -68,7 +68,7 @@ func responseBodyRoute(make func(n int) *ResponseBody) API {
 	})
 }
 
-func TestPartsOfBytesAndFiles(t *testing.T) {
+func TestResponseBodyMixesBytesAndFileRanges(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "segment")
 	content := make([]byte, 3<<20)
 	for i := range content {
@@ -118,7 +118,7 @@ func TestPartsOfBytesAndFiles(t *testing.T) {
 }
 
 // A bare TCP connection is what WriteTo gets: anything around it would lose sendfile without a word.
-func TestLargeRangesAreWrittenToTheBareConnection(t *testing.T) {
+func TestLargeFileRangesAreWrittenToTheRawTCPConn(t *testing.T) {
 	r := newRange(sendfileBytes)
 	_, addr := serve(t, ServerOptions{APIs: []API{responseBodyRoute(func(int) *ResponseBody {
 		p := NewResponseBody()
@@ -160,7 +160,7 @@ func TestShortFileClosesTheConnection(t *testing.T) {
 	}
 }
 
-func TestPartsSize(t *testing.T) {
+func TestResponseBodyLengthAndFrameHeader(t *testing.T) {
 	p := NewResponseBody()
 	p.Bytes([]byte("abc"))
 	p.File(newRange(7))

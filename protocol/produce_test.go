@@ -104,7 +104,7 @@ func sameRequest() cmp.Options {
 	}
 }
 
-func TestProduceRequestIsWhatKmsgWrites(t *testing.T) {
+func TestProduceRequestDecodingMatchesKmsg(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		version := rapid.Int16Range(0, 13).Draw(t, "version")
 		msg := genProduceRequest(t, version)
@@ -178,7 +178,7 @@ func produceResultMsg(version int16, p ProducePartitionResult) kmsg.ProduceRespo
 	return m
 }
 
-func TestProduceResponseIsWhatKmsgWrites(t *testing.T) {
+func TestProduceResponseEncodingMatchesKmsg(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		version := rapid.Int16Range(0, 13).Draw(t, "version")
 		msg := kmsg.NewPtrProduceResponse()

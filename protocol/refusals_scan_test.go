@@ -7,7 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-func TestErrorsOfAResponseAreFoundWithTheirNames(t *testing.T) {
+func TestResponseErrorsAreFoundWithResourceNames(t *testing.T) {
 	type partitions = []kmsg.OffsetFetchResponseGroupTopicPartition
 	resp := &kmsg.OffsetFetchResponse{Groups: []kmsg.OffsetFetchResponseGroup{
 		{Group: "well", Topics: []kmsg.OffsetFetchResponseGroupTopic{{Topic: "t", Partitions: make(partitions, 3)}}},

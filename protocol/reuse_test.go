@@ -28,7 +28,7 @@ func decodingInto(r bodyDecoder) func(encodedBody) (bodyDecoder, error) {
 	}
 }
 
-func TestReusedProduceRequestKeepsNothing(t *testing.T) {
+func TestReusedProduceRequestHasNoStaleState(t *testing.T) {
 	reuse.Check(t, func(t *rapid.T) encodedBody {
 		version := rapid.Int16Range(0, 13).Draw(t, "version")
 		return genBody(t, version, genProduceRequest(t, version).AppendTo(nil))
@@ -37,7 +37,7 @@ func TestReusedProduceRequestKeepsNothing(t *testing.T) {
 	}, cmpopts.IgnoreUnexported(ProduceRequest{}))
 }
 
-func TestReusedFetchRequestKeepsNothing(t *testing.T) {
+func TestReusedFetchRequestHasNoStaleState(t *testing.T) {
 	reuse.Check(t, func(t *rapid.T) encodedBody {
 		if rapid.Bool().Draw(t, "from a client") {
 			version := rapid.Int16Range(0, 18).Draw(t, "version")
@@ -66,7 +66,7 @@ func genFollowerResult(t *rapid.T) FetchPartitionResult {
 	return r
 }
 
-func TestReusedFollowerAnswerKeepsNothing(t *testing.T) {
+func TestReusedFollowerFetchResponseHasNoStaleState(t *testing.T) {
 	reuse.Check(t, func(t *rapid.T) []byte {
 		r := FetchResponse{
 			ErrorCode: rapid.Int16().Draw(t, "error"), SessionID: rapid.Int32().Draw(t, "session"),

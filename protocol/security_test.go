@@ -23,7 +23,7 @@ func testTLS() (Security, *tls.Config) {
 	return Security{TLS: func() *tls.Config { return server }}, &tls.Config{RootCAs: p.Pool(), ServerName: "127.0.0.1"}
 }
 
-func TestLoginHasADeadline(t *testing.T) {
+func TestAuthenticationHasADeadline(t *testing.T) {
 	withTLS, _ := testTLS()
 	for _, security := range []Security{withTLS, {SASL: map[string]SASLMechanism{}}} {
 		_, addr := serve(t, ServerOptions{Listeners: secured(security), StallTimeout: 20 * time.Millisecond})
@@ -31,7 +31,7 @@ func TestLoginHasADeadline(t *testing.T) {
 	}
 }
 
-func TestFramesBeforeTheLoginHaveTheirOwnBudget(t *testing.T) {
+func TestFramesBeforeAuthenticationUseASeparateBudget(t *testing.T) {
 	accept := func(context.Context, []byte) SASLStep { return SASLStep{Principal: "User:a", Done: true} }
 	s, addr := serve(t, ServerOptions{
 		Listeners: secured(Security{SASL: map[string]SASLMechanism{"": {Start: func() SASLExchange { return accept }}}}),

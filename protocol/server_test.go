@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-func TestTableRefusesWhatDoesNotExist(t *testing.T) {
+func TestNewServerRejectsInvalidAPIs(t *testing.T) {
 	serve := func(c *Call) {}
 	tests := []struct {
 		name string
@@ -37,7 +37,7 @@ func TestTableRefusesWhatDoesNotExist(t *testing.T) {
 	}
 }
 
-func TestCompareFacts(t *testing.T) {
+func TestDiffAPISpecs(t *testing.T) {
 	var all []API
 	for _, f := range APISpecs() {
 		if f.Support == "serve" && f.Key != keyAPIVersions {
@@ -56,7 +56,7 @@ func TestCompareFacts(t *testing.T) {
 }
 
 // The codec of messages knows every version that is to be served, but for what is listed here.
-func TestCodecKnowsTheFacts(t *testing.T) {
+func TestKmsgSupportsEveryServedVersion(t *testing.T) {
 	for _, f := range APISpecs() {
 		if f.Support != "serve" {
 			continue
@@ -75,7 +75,7 @@ func TestAddressInUseIsAnError(t *testing.T) {
 	}
 }
 
-func TestMetricsCount(t *testing.T) {
+func TestMetricsCountRequestsAndConnections(t *testing.T) {
 	reg := prometheus.NewPedanticRegistry()
 	p := newParked()
 	park := Route(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) { p.park(c) })
@@ -129,7 +129,7 @@ func value(t *testing.T, reg *prometheus.Registry, name string, labels ...string
 	return 0
 }
 
-func TestPulse(t *testing.T) {
+func TestIdleAndStallTimeouts(t *testing.T) {
 	const s = time.Second
 	allow := timeouts{idle: 100 * s, stall: 10 * s, unread: 10 * s}
 	lowMemory := timeouts{idle: 100 * s, stall: 10 * s, unread: 10 * s, lowMemory: true}

@@ -32,7 +32,7 @@ func populate(v reflect.Value) {
 	}
 }
 
-func TestShapesAreThoseOfKmsg(t *testing.T) {
+func TestRequestLayoutsMatchKmsg(t *testing.T) {
 	for _, f := range APISpecs() {
 		if f.Support == "refuse" || f.Key == keyProduce || f.Key == keyFetch {
 			continue

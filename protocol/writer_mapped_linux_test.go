@@ -108,7 +108,7 @@ func TestMappedRangesAreNotCopied(t *testing.T) {
 	}
 }
 
-func TestFaultInAMappedRangeIsReadFromTheFile(t *testing.T) {
+func TestMmapFaultFallsBackToReadingTheFile(t *testing.T) {
 	const size = sendfileBytes - 1
 	whole := newMmapRange(t, noise(50_000), 50_000)
 	for sound := 0; sound < size; sound += 5 * os.Getpagesize() {

@@ -14,7 +14,7 @@ import (
 )
 
 // After a coordinator failover, the offsets of a deleted topic can remain until they expire.
-func TestOffsetOfADeletedTopicIsNoPositionInARecreatedOne(t *testing.T) {
+func TestOffsetOfDeletedTopicIsIgnoredAfterRecreation(t *testing.T) {
 	dirs := logkit.OpenDirs(t, storage.DirsOptions{})
 	defer func() { _ = dirs.Close() }()
 	set := replica.NewSet(replica.Options{BrokerID: 1, Dirs: dirs, Logger: slog.New(slog.DiscardHandler)})

@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/readmodel/telemetry"
 )
 
-func TestClientsAreAPartOfTheirOwnAndAreDroppedLater(t *testing.T) {
+func TestClientListIsReportedSeparatelyAndExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := New(Options{Registry: prometheus.NewRegistry()})
 		returns := func(c *cached[report], r *report) {

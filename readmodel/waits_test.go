@@ -39,7 +39,7 @@ func stallsOf(minutes string) (stalls string) {
 	return stalls
 }
 
-func TestAGroupIsStalledWhenItsRecordsWaitMuchLongerThanUsual(t *testing.T) {
+func TestGroupIsStalledWhenCommitIsMuchLaterThanUsual(t *testing.T) {
 	for name, c := range map[string][2]string{
 		"a busy consumer, twice": {
 			"ccc-----cccccc---",

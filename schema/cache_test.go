@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/schema"
 )
 
-func TestTheCacheEvictsTheOldestAndKeepsTheNewest(t *testing.T) {
+func TestCacheEvictsOldestAndKeepsNewest(t *testing.T) {
 	var c schema.Cache[rune, int]
 	c.SetLimit(10)
 	for _, step := range []struct {

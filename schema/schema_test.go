@@ -11,7 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestFrames(t *testing.T) {
+func TestParseAndEncodeFrame(t *testing.T) {
 	const id, guid = "\x00\x00\x00\x01\x02", "\x010123456789abcdef"
 	for _, c := range []struct {
 		name, header, data string
@@ -71,7 +71,7 @@ func FuzzFrame(f *testing.F) {
 	})
 }
 
-func TestResolve(t *testing.T) {
+func TestResolveReferences(t *testing.T) {
 	ref := func(name string, version int32) Reference { return Reference{name, name, version} }
 	uses := map[string][]Reference{
 		"left": {ref("base", 1)}, "right": {ref("base", 1), ref("right", 1)}, "broken": {ref("gone", 3)},

@@ -89,7 +89,7 @@ CGO_ENABLED=1 go test -C test/interop -count=1 -timeout 40m -parallel 3 "${chose
 [ -z "${1:-}" ] || exit $status
 # These take SeaweedFS in place of the S3 server in their own process, because WEED is set.
 go test -count=1 -run 'TestBucketKeepsTheContract|TestRestoreAfterAllDisksAreLost' ./archive/objects/s3 ./test/process
-go test -count=1 -run TestLifecycleRuleIsNoticedAndMended ./test/archive
+go test -count=1 -run TestDeletionsByALifecycleRuleAreDetectedAndRepaired ./test/archive
 
 if [ -z "${SUITES:-}" ]; then
   echo "SUITES is not set, so no outside test suite has run"

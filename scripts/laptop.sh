@@ -108,8 +108,8 @@ arm64() {
   TUTORIAL_KCTL=$work/kctl go test -C packaging -count=1 -run '^TestTutorial$' .
   # The emulator ignores a limit of the address space, and gives SIGBUS no address in the signal's
   # context, where Go reads it on arm64. The hosted workflow runs these tests on real arm64.
-  local native=TestNoMappingWhereItIsRefusedOrAddressesAreScarce
-  native+='|TestFileIsCutUnderATLSReader|TestFaultInAMappedIndexRebuildsIt'
+  local native=TestNoMappingIfMmapFailsOrAddressSpaceIsLimited
+  native+='|TestFileTruncatedDuringTLSWrite|TestFaultInAMappedIndexRebuildsIt'
   GOARCH=arm64 go test -short -count=1 -timeout 30m -exec qemu-aarch64 -skip "$native" ./storage/... ./protocol/...
 }
 

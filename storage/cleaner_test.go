@@ -38,7 +38,7 @@ func (r *testHost) compactedLog(d *Dirs, tp files.TopicPartition, n int) *commit
 // while the others go on.
 //
 // The cleaner skips a damaged log; truncation lowers the cleaner's checkpoint.
-func TestCleanerWorksThroughTheLogs(t *testing.T) {
+func TestCleanerCompactsDirtyLogsAndSkipsCorruptOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
 		r.o.Cleaner = CleanerOptions{Threads: 2, Backoff: 15 * time.Second}

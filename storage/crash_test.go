@@ -246,7 +246,7 @@ func TestEveryDirectoryOperationFailsOnce(t *testing.T) {
 }
 
 // What OnSynced told stands after the worst power cut.
-func TestWhatWasToldSyncedSurvivesThePowerCut(t *testing.T) {
+func TestRecordsReportedAsSyncedSurvivePowerLoss(t *testing.T) {
 	for seed := range uint64(20) {
 		r := newTestHost(t, seed, "/a", "/b")
 		d := r.start()
@@ -279,7 +279,7 @@ func TestWhatWasToldSyncedSurvivesThePowerCut(t *testing.T) {
 
 // From any operation on, the disk fails as the kernel lets it. The broker is restarted in the same boot and works on;
 // the power cut after that takes nothing that was synced.
-func TestKernelFaultsFromEveryOperation(t *testing.T) {
+func TestSyncedRecordsSurviveKernelFaultsAtEveryOperation(t *testing.T) {
 	testkit.Slow(t)
 	for name, fault := range map[string]func(vfs.Op) *vfs.Fault{"full at the sync": vfs.FailSyncs(syscall.ENOSPC), "read-only": vfs.ReadOnly} {
 		for n, hit := 1, true; hit; n++ {
@@ -307,7 +307,7 @@ func TestKernelFaultsFromEveryOperation(t *testing.T) {
 
 // The disk stalls at any operation and then answers again. What comes too early is refused with a *StallError, the
 // directory returns to service, and a crash afterwards takes nothing that was synced.
-func TestStallThatEndsAtEveryOperation(t *testing.T) {
+func TestDirectoryRecoversFromAStallAtEveryOperation(t *testing.T) {
 	testkit.Slow(t)
 	for _, end := range []func(*testHost){(*testHost).kill, (*testHost).powerLoss} {
 		for n, hit := 1, true; hit && !t.Failed(); n++ {

@@ -187,12 +187,12 @@ func TestMissingDataIsReportedAndRepaired(t *testing.T) {
 }
 
 // After a kill no damaged byte is taken for a torn tail, even without a checkpoint, and it costs one batch.
-func TestDamagedByteIsNeverCutAfterAKill(t *testing.T) {
+func TestCorruptByteIsNotTruncatedAfterAKill(t *testing.T) {
 	testkit.Slow(t)
 	for _, at := range []struct{ base, batch int }{{0, 0}, {23, 5}, {23, 22}, {69, 10}} {
 		for pos := range batch.HeaderSize + 2 {
 			if at.base == 69 && pos >= 12 && pos < 16 {
-				continue // see TestDisputedEpochIsRepaired
+				continue // see TestCorruptLeaderEpochInABatchIsRepaired
 			}
 			t.Run(fmt.Sprint(at, pos), func(t *testing.T) {
 				r := newTestHost(t, 1)
@@ -209,7 +209,7 @@ func TestDamagedByteIsNeverCutAfterAKill(t *testing.T) {
 	}
 }
 
-func TestDisputedEpochIsRepaired(t *testing.T) {
+func TestCorruptLeaderEpochInABatchIsRepaired(t *testing.T) {
 	for _, clean := range []bool{false, true} {
 		r := newTestHost(t, 1)
 		d, _ := r.startWithRecords()
@@ -237,7 +237,7 @@ func TestDisputedEpochIsRepaired(t *testing.T) {
 }
 
 // No checkpoint is written yet, so that these losses cannot be proven.
-func TestSignsOfALossOutlastARegistration(t *testing.T) {
+func TestSuspectedLossPersistsAfterRegistration(t *testing.T) {
 	for name, lose := range map[string]func(*testHost){
 		"file cut":       func(r *testHost) { r.shorten(segmentPath(69), 200) },
 		"snapshot alone": func(r *testHost) { r.removeAllButSnapshot(69) },
@@ -268,7 +268,7 @@ func TestSignsOfALossOutlastARegistration(t *testing.T) {
 	}
 }
 
-func TestRemovalOnPurposeIsNoDamage(t *testing.T) {
+func TestIntentionalRemovalIsNotCorruption(t *testing.T) {
 	testkit.Slow(t)
 	for name, remove := range map[string]func(*Dirs, *commitlog.Log) error{
 		"truncate":      func(_ *Dirs, l *commitlog.Log) error { return l.TruncateTo(fixture.AnyEpoch, 30) },
@@ -315,7 +315,7 @@ func TestRemovalOnPurposeIsNoDamage(t *testing.T) {
 }
 
 // A start that ends before it has recovered a log must not turn the losses of a power cut into damage.
-func TestPowerCutIsRememberedUntilTheLogIsRecovered(t *testing.T) {
+func TestPowerLossIsRememberedUntilTheLogIsRecovered(t *testing.T) {
 	r := newTestHost(t, 1)
 	d, l := r.startWithRecords()
 	r.fill(l, 5)
@@ -335,7 +335,7 @@ func TestPowerCutIsRememberedUntilTheLogIsRecovered(t *testing.T) {
 }
 
 // An earlier version, or Kafka, deletes and truncates without marks and without lowering the high watermark.
-func TestChangesOfOtherProgramsAreNoDamage(t *testing.T) {
+func TestChangesByKafkaOrOlderVersionsAreNotCorruption(t *testing.T) {
 	for name, run := range map[string]func(*testHost, dirstate.StartRecord){
 		"earlier version": func(r *testHost, s dirstate.StartRecord) {
 			s.Incarnation = r.id(9)
@@ -369,7 +369,7 @@ func TestChangesOfOtherProgramsAreNoDamage(t *testing.T) {
 	}
 }
 
-func TestMissingDirectoryOfAnEarlierTopicIsNoDamage(t *testing.T) {
+func TestMissingDirectoryOfAnEarlierTopicIsNotCorruption(t *testing.T) {
 	r := newTestHost(t, 1)
 	d, _ := r.startWithRecords()
 	r.close(d)

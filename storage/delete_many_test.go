@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-func TestShortLivedLogsShareTheWritesOfALargeDirectory(t *testing.T) {
+func TestShortLivedLogsShareManifestWritesInALargeDirectory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
 		d := r.start()
@@ -48,7 +48,7 @@ func TestShortLivedLogsShareTheWritesOfALargeDirectory(t *testing.T) {
 	})
 }
 
-func TestUnlinkedLogIsNotMissedAfterAPowerCut(t *testing.T) {
+func TestUnlinkedLogIsNotReportedMissingAfterPowerLoss(t *testing.T) {
 	for _, delay := range []time.Duration{0, 7 * time.Second} { // before and after the periodic write
 		synctest.Test(t, func(t *testing.T) {
 			r := newTestHost(t, 1)
@@ -73,7 +73,7 @@ func TestUnlinkedLogIsNotMissedAfterAPowerCut(t *testing.T) {
 }
 
 // Any checkpoints may have been written before the deletion, and any others after it.
-func TestReusedNameIsInNoCheckpointAfterAPowerCut(t *testing.T) {
+func TestReusedNameHasNoStaleCheckpointAfterPowerLoss(t *testing.T) {
 	for n := range 1 << 7 {
 		r := newTestHost(t, uint64(n))
 		d := r.start()

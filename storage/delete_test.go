@@ -57,7 +57,7 @@ func TestDeletedLogIsUnlinkedAfterItsDelay(t *testing.T) {
 	})
 }
 
-func TestDeletionGoesOnAfterARestart(t *testing.T) {
+func TestDeletionResumesAfterARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
 		d := r.start()
@@ -139,7 +139,7 @@ func TestStrayLogIsKeptForDays(t *testing.T) {
 	})
 }
 
-func TestLogOfAnEarlierTopicIsSetAside(t *testing.T) {
+func TestLogOfAnEarlierTopicIsQuarantined(t *testing.T) {
 	for _, open := range []bool{true, false} {
 		r := newTestHost(t, 1)
 		d := r.start()
@@ -156,7 +156,7 @@ func TestLogOfAnEarlierTopicIsSetAside(t *testing.T) {
 	}
 }
 
-func TestLogOfTheRightTopicIsUsedWhenThereAreTwo(t *testing.T) {
+func TestDuplicateLogWithMatchingTopicIDIsUsed(t *testing.T) {
 	r := newTestHost(t, 1, "/a")
 	d := r.start()
 	r.fill(r.log(d, orders, 1), 10)

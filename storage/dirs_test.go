@@ -19,7 +19,7 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
-func TestNewLogsGoWhereTheFewestAre(t *testing.T) {
+func TestNewLogsGoToTheDirectoryWithTheFewestLogs(t *testing.T) {
 	r := newTestHost(t, 1, "/a", "/b")
 	d := r.start()
 	for i := range int32(6) {
@@ -43,7 +43,7 @@ func TestNewLogsGoWhereTheFewestAre(t *testing.T) {
 }
 
 // A fresh directory: what is written, and that each step is durable before the next one counts on it.
-func TestFirstStartIsDurableStepByStep(t *testing.T) {
+func TestFirstStartupSyncsEachStepInOrder(t *testing.T) {
 	r := newTestHost(t, 1)
 	d := r.start()
 	want := []string{
@@ -69,7 +69,7 @@ func TestFirstStartIsDurableStepByStep(t *testing.T) {
 	r.close(d)
 }
 
-func TestCleanStopIsNotRecoveredAndNotEvenOpened(t *testing.T) {
+func TestLogsAreNotRecoveredOrReadAfterCleanShutdown(t *testing.T) {
 	r := newTestHost(t, 1)
 	d := r.start()
 	l := r.log(d, orders, 1)
@@ -98,7 +98,7 @@ func TestCleanStopIsNotRecoveredAndNotEvenOpened(t *testing.T) {
 	r.expectOffsets(r.log(d, orders, 1), 0, 100)
 }
 
-func TestKilledProcessIsRecovered(t *testing.T) {
+func TestLogsAreRecoveredAfterAKill(t *testing.T) {
 	r := newTestHost(t, 1)
 	d := r.start()
 	r.fill(r.log(d, orders, 1), 100)
@@ -111,7 +111,7 @@ func TestKilledProcessIsRecovered(t *testing.T) {
 }
 
 // A marker that outlives its removal (the removal was not on disk) must not declare the next crash clean.
-func TestStaleMarkerAfterAPowerCutDoesNotCount(t *testing.T) {
+func TestStaleShutdownMarkerIsIgnoredAfterPowerLoss(t *testing.T) {
 	testkit.Slow(t)
 	for n := 1; ; n++ {
 		done := false
@@ -154,7 +154,7 @@ func TestStaleMarkerAfterAPowerCutDoesNotCount(t *testing.T) {
 }
 
 // The marker names the run: one that was put back (a restored file) is of another.
-func TestMarkerOfAnotherRunDoesNotCount(t *testing.T) {
+func TestShutdownMarkerOfAnotherRunIsIgnored(t *testing.T) {
 	r := newTestHost(t, 1)
 	d := r.start()
 	r.fill(r.log(d, orders, 1), 10)
@@ -176,7 +176,7 @@ func TestMarkerOfAnotherRunDoesNotCount(t *testing.T) {
 }
 
 // Kafka does not know Karst's marker and leaves it where it is; what it rewrites beside it tells that it ran.
-func TestMarkerDoesNotCountAfterKafkaRan(t *testing.T) {
+func TestShutdownMarkerIsIgnoredAfterKafkaRan(t *testing.T) {
 	for _, change := range []func(r *testHost) error{
 		func(r *testHost) error { return r.disk.Remove("/d/" + dirstate.KafkaShutdownFile) },
 		func(r *testHost) error {
@@ -260,7 +260,7 @@ func TestBitFlipsInRootFilesLoseNothing(t *testing.T) {
 	}
 }
 
-func TestForeignDirectoriesAreRefused(t *testing.T) {
+func TestDirectoriesOfAnotherClusterOrNodeAreRejected(t *testing.T) {
 	r := newTestHost(t, 1)
 	r.close(r.start())
 	var foreign *ForeignDirError
@@ -276,7 +276,7 @@ func TestForeignDirectoriesAreRefused(t *testing.T) {
 	r.close(r.start()) // the locks were given back
 }
 
-func TestSecondProcessIsRefused(t *testing.T) {
+func TestSecondProcessCannotLockTheDirectory(t *testing.T) {
 	r := newTestHost(t, 1)
 	d := r.start()
 	if _, err := r.tryStart(); !errors.Is(err, vfs.ErrLocked) {
@@ -286,7 +286,7 @@ func TestSecondProcessIsRefused(t *testing.T) {
 	r.close(r.start())
 }
 
-func TestEmptyDirectoryOfAnOldNodeIsOffline(t *testing.T) {
+func TestEmptyDirectoryOfAnExistingNodeIsOffline(t *testing.T) {
 	r := newTestHost(t, 1, "/a", "/b")
 	d := r.start()
 	r.log(d, orders, 1)
@@ -363,7 +363,7 @@ func TestCopiedDirectoryIsOffline(t *testing.T) {
 	r.close(d)
 }
 
-func TestOneUnusableDirectoryLeavesTheOthers(t *testing.T) {
+func TestUnusableDirectoryLeavesOthersOnline(t *testing.T) {
 	r := newTestHost(t, 1, "/a", "/b")
 	r.close(r.start())
 	for n := 1; ; n++ {

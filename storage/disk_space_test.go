@@ -42,7 +42,7 @@ func onSmallDisk(t *testing.T, n int32, c commitlog.Config, test func(*testHost,
 	})
 }
 
-func TestTightDiskIsFreedAsFarAsTheSettingsAllow(t *testing.T) {
+func TestNearlyFullDiskTriggersEarlyRetentionAndCompaction(t *testing.T) {
 	for name, c := range map[string]struct {
 		logs  int32
 		set   commitlog.Config
@@ -66,7 +66,7 @@ func TestTightDiskIsFreedAsFarAsTheSettingsAllow(t *testing.T) {
 	}
 }
 
-func TestWellFilledDiskDeletesNothingSooner(t *testing.T) {
+func TestHighDiskUsageAloneTriggersNoEarlyDeletion(t *testing.T) {
 	onSmallDisk(t, 3, commitlog.DefaultConfig(), func(r *testHost, _ *Dirs, logs []*commitlog.Log) {
 		logs[1].SetConfig(commitlog.Config{Delete: true, RetentionBytes: -1, RetentionAge: time.Millisecond})
 		logs[2].SetConfig(commitlog.Config{Compact: true, MinDirtyRatio: 0.5})
@@ -86,7 +86,7 @@ func TestWellFilledDiskDeletesNothingSooner(t *testing.T) {
 	})
 }
 
-func TestGroupsOutlastAFullDisk(t *testing.T) {
+func TestOffsetsTopicStaysWritableOnAFullDisk(t *testing.T) {
 	onSmallDisk(t, 2, commitlog.DefaultConfig(), func(r *testHost, d *Dirs, logs []*commitlog.Log) {
 		logs[1].SetConfig(commitlog.Config{Compact: true, Internal: true, MinDirtyRatio: 0.5})
 		if writeSteadily(logs[:1], 5<<20) == nil {

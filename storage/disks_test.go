@@ -44,7 +44,7 @@ func failingAll(kind vfs.Kind, err error) func(vfs.Op) *vfs.Fault {
 	}
 }
 
-func TestStallEndsWhenTheDiskAnswers(t *testing.T) {
+func TestStallEndsWhenTheDiskResponds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
 		r.o.StallTimeout = 2 * time.Second
@@ -83,7 +83,7 @@ func TestStallEndsWhenTheDiskAnswers(t *testing.T) {
 	})
 }
 
-func TestPauseOfTheProcessIsNoStall(t *testing.T) {
+func TestProcessPauseIsNotADiskStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
 		var paused atomic.Int64
@@ -145,7 +145,7 @@ func TestNamesThatDifferInCaseShareNoDirectory(t *testing.T) {
 	r.expectOffsets(l, 0, 80)
 }
 
-func TestFailedCreationCanBeRepeated(t *testing.T) {
+func TestFailedCreationCanBeRetried(t *testing.T) {
 	for n := 1; ; n++ {
 		r := newTestHost(t, 1)
 		d := r.start()
@@ -177,7 +177,7 @@ type sizelessFS struct{ vfs.FS }
 
 func (sizelessFS) Space(string) (total, free int64, err error) { return 0, 0, nil }
 
-func TestDiskWithoutASizeIsNotFull(t *testing.T) {
+func TestDiskThatReportsNoSizeIsNotFull(t *testing.T) {
 	r := newTestHost(t, 1)
 	d := r.startOn(sizelessFS{r.disk})
 	r.fill(r.log(d, orders, 1), 200)
@@ -218,7 +218,7 @@ func TestErrorsOfABrokenFileSystemTakeTheDirectoryOffline(t *testing.T) {
 	}
 }
 
-func TestRepeatedReadsFindDamage(t *testing.T) {
+func TestRepeatedReadsDetectCorruption(t *testing.T) {
 	const recheckAfter, recheckInterval = 8, time.Second
 	for name, c := range map[string]struct{ pos, reads int }{"record": {100, recheckAfter}, "base offset": {5, 1}} {
 		r := newTestHost(t, 1)
@@ -248,7 +248,7 @@ func TestRepeatedReadsFindDamage(t *testing.T) {
 	}
 }
 
-func TestMovedLogKeepsItsGapMarks(t *testing.T) {
+func TestMovedLogKeepsItsGapMarkers(t *testing.T) {
 	r := newTestHost(t, 1, "/e", "/d")
 	d, l := r.startWithRecords()
 	_, err := l.AppendAsFollower(fixture.AnyEpoch, fixture.Spec{At: 90}.Build())

@@ -17,7 +17,7 @@ import (
 )
 
 // A full XFS, or any file system without free inodes, cannot create even an empty file.
-func TestRetentionOnADiskThatCreatesNoFileIsNoDamage(t *testing.T) {
+func TestRetentionWithoutFreeInodesIsNotCorruption(t *testing.T) {
 	for _, end := range []func(*testHost){(*testHost).kill, (*testHost).powerLoss} {
 		for n, crashed := 1, true; crashed; n++ {
 			r := newTestHost(t, uint64(n))
@@ -36,7 +36,7 @@ func TestRetentionOnADiskThatCreatesNoFileIsNoDamage(t *testing.T) {
 	}
 }
 
-func TestTruncationLowersACheckpointWhoseSyncWasRefused(t *testing.T) {
+func TestTruncationLowersACheckpointWhoseSyncFailed(t *testing.T) {
 	r := newTestHost(t, 1)
 	d, l := r.startWithRecords()
 	r.f.FailNth(1, syscall.EMFILE, vfs.SyncDir)
@@ -49,7 +49,7 @@ func TestTruncationLowersACheckpointWhoseSyncWasRefused(t *testing.T) {
 	r.expectOffsets(l, 0, 30)
 }
 
-func TestInterruptedMoveIsNoDamage(t *testing.T) {
+func TestInterruptedMoveIsNotCorruption(t *testing.T) {
 	testkit.Slow(t)
 	for _, overlay := range []bool{false, true} {
 		for how, end := range map[string]func(*testHost){"kill": (*testHost).kill, "power cut": (*testHost).powerLoss} {
@@ -105,7 +105,7 @@ func TestPartitionDirectoryMayBeASymbolicLink(t *testing.T) {
 }
 
 // A batch begins with zeros, so it can be sound although its first bytes lie in a lost sector.
-func TestHoleMayReachIntoTheNextSoundBatch(t *testing.T) {
+func TestLostSectorMayOverlapTheNextIntactBatch(t *testing.T) {
 	const sectorSize = 512
 	r := newTestHost(t, 1)
 	l := r.log(r.start(), orders, 1)

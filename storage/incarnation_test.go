@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/storage/dirstate"
 )
 
-func TestStartsAreKnownUntilOneIsConfirmed(t *testing.T) {
+func TestEarlierRunsAreListedUntilOneIsConfirmed(t *testing.T) {
 	mem := vfs.NewMem(1)
 	boot := "one"
 	run := func(clean, confirm bool) RunHistory {
@@ -63,7 +63,7 @@ func TestStartsAreKnownUntilOneIsConfirmed(t *testing.T) {
 	}
 }
 
-func TestListOfStartsIsBoundedAndKeepsTheOneOnRecord(t *testing.T) {
+func TestRunListIsBoundedAndKeepsTheRegisteredRun(t *testing.T) {
 	r := &dirstate.StartRecord{Incarnation: uuid.UUID{1}}
 	for n := range byte(100) {
 		r = &dirstate.StartRecord{Incarnation: uuid.UUID{n + 2}, KnownRuns: earlierRuns(r)}
@@ -76,7 +76,7 @@ func TestListOfStartsIsBoundedAndKeepsTheOneOnRecord(t *testing.T) {
 
 // A disk that was replaced, or is not configured any more, takes its logs with it. The directories that are left must not
 // vouch for them: who has the run before on record would take the broker for one that has all it had.
-func TestRunsBeforeALostDirectoryAreNotKnown(t *testing.T) {
+func TestLostDirectoryClearsTheKnownRuns(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(t *testing.T, disk *vfs.Mem)
 		paths  []string

@@ -14,7 +14,7 @@ import (
 )
 
 // karst.disk.stall.ms, changed while the directories are in use: from then on a disk that hangs is stalled by it.
-func TestStallIsChangedAtRunTime(t *testing.T) {
+func TestStallTimeoutIsChangedAtRunTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1) // never
 		d := r.start()
@@ -52,7 +52,7 @@ func TestStallIsChangedAtRunTime(t *testing.T) {
 }
 
 // karst.disk.reserve likewise: appends are refused from the new reserve on, and taken again when it is taken back.
-func TestReserveIsChangedAtRunTime(t *testing.T) {
+func TestDiskReserveIsChangedAtRunTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
 		r.disk.SetCapacity(100 << 20)
@@ -123,7 +123,7 @@ func TestDirectoriesAreCordonedAtRunTime(t *testing.T) {
 
 // log.cleaner.dedupe.buffer.size and log.cleaner.io.buffer.load.factor bound how many keys a pass has room for, and with it
 // how far it comes; both may be changed at run time.
-func TestCleanerHasRoomForSoManyKeys(t *testing.T) {
+func TestDedupeBufferLimitsKeysPerCompactionPass(t *testing.T) {
 	const keySlotBytes = 24
 	const keys = 1000
 	for _, c := range []struct {

@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/storage/mark"
 )
 
-func TestMarkOutlastsRegistrationsAndPowerCuts(t *testing.T) {
+func TestMarkSurvivesRegistrationAndPowerLoss(t *testing.T) {
 	storedReason := func(line string) func(*testHost) {
 		return func(r *testHost) { r.must(vfs.WriteAtomic(r.disk, "/d/karst.doubts", []byte(line+"\n"))) }
 	}
@@ -47,7 +47,7 @@ func TestMarkOutlastsRegistrationsAndPowerCuts(t *testing.T) {
 	}
 }
 
-func TestDirectoryThatWasOfflineIsNoOldCopy(t *testing.T) {
+func TestDirectoryThatWasOfflineIsNotMarkedAsOutdated(t *testing.T) {
 	r := newTestHost(t, 1)
 	r.o.Paths, r.o.DataDir = []string{"/d", "/e"}, "/"
 	d, _ := r.startWithRecords()
@@ -64,7 +64,7 @@ func TestDirectoryThatWasOfflineIsNoOldCopy(t *testing.T) {
 	}
 }
 
-func TestKeepingAsideCanBeInterruptedAnywhere(t *testing.T) {
+func TestQuarantineTailCanBeInterruptedAtAnyOperation(t *testing.T) {
 	keep := func(r *testHost, d *Dirs, l *commitlog.Log) error {
 		path, err := d.QuarantineTail(t.Context(), l, 30)
 		if err != nil {
@@ -101,7 +101,7 @@ func TestKeepingAsideCanBeInterruptedAnywhere(t *testing.T) {
 	}
 }
 
-func TestKeepingAsideNeedsRoom(t *testing.T) {
+func TestQuarantineTailRequiresFreeSpace(t *testing.T) {
 	d, l := newTestHost(t, 1).startWithRecords()
 	d.dirs[0].watch.space.Set(1<<30, 49*batchBytes, 0)
 	if _, err := d.QuarantineTail(t.Context(), l, 30); !errors.As(err, new(*files.FullError)) || len(d.Strays()) > 0 {

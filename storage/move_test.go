@@ -88,7 +88,7 @@ func TestMoveBetweenDirectories(t *testing.T) {
 }
 
 // A move keeps to its rate, also to one that changes while it runs, and can be called off however slow it is.
-func TestMoveKeepsToItsRate(t *testing.T) {
+func TestMoveRespectsItsRateLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1, "/a", "/b")
 		d := r.start()
@@ -152,7 +152,7 @@ func TestMoveKeepsToItsRate(t *testing.T) {
 	})
 }
 
-func TestMoveRefusals(t *testing.T) {
+func TestInvalidMovesAreRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1, "/a", "/b")
 		d := r.start()
@@ -242,7 +242,7 @@ func (r *deletionQueue) pending() int {
 }
 
 // A move whose operations fail leaves the log where it was, in service.
-func TestMoveThatFailsLeavesTheLog(t *testing.T) {
+func TestFailedMoveLeavesTheLogInService(t *testing.T) {
 	for n := 1; ; n++ {
 		r := newTestHost(t, uint64(n), "/a", "/b")
 		d := r.start()

@@ -77,7 +77,7 @@ func TestManyNewLogsShareOneSync(t *testing.T) {
 	r.checkSurvivesPowerLoss(logs)
 }
 
-func TestCrashAtEveryOperationWhileManyLogsAreMade(t *testing.T) {
+func TestCrashAtEveryOperationOfBulkCreation(t *testing.T) {
 	for seed := range uint64(6) {
 		for n, crashed := 1, true; crashed; n++ {
 			r := newBulkTestHost(t, seed)
@@ -100,7 +100,7 @@ func TestCrashAtEveryOperationWhileManyLogsAreMade(t *testing.T) {
 	}
 }
 
-func TestFailedCreationOfManyLogsCanBeRepeated(t *testing.T) {
+func TestFailedBulkCreationCanBeRetried(t *testing.T) {
 	for n, failed := 1, true; failed; n++ {
 		r := newBulkTestHost(t, 1)
 		d := r.start()
@@ -112,7 +112,7 @@ func TestFailedCreationOfManyLogsCanBeRepeated(t *testing.T) {
 	}
 }
 
-func TestNewLogsAreRefusedIfTheirSyncFails(t *testing.T) {
+func TestNewLogsFailToOpenIfTheirSyncFails(t *testing.T) {
 	r := newBulkTestHost(t, 1)
 	d := r.start()
 	r.f.FailNth(1, eio, vfs.SyncDisk)
@@ -123,7 +123,7 @@ func TestNewLogsAreRefusedIfTheirSyncFails(t *testing.T) {
 }
 
 // Linux would report the error to only one of them.
-func TestSyncOfTheDiskSharesTheFailureOfOneThatOverlaps(t *testing.T) {
+func TestOverlappingFileSystemSyncsBothReportAFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newBulkTestHost(t, 1)
 		disk, errs := r.start().dirs[0].disk, make(chan error)
@@ -177,7 +177,7 @@ func TestRecordsOfAFailedSyncAreOnTheDiskOrGoneAfterAKill(t *testing.T) {
 }
 
 // The start after a kill is cut short by a power cut. What was synced before is still there.
-func TestPowerCutAtEveryOperationWhileManyLogsAreRecovered(t *testing.T) {
+func TestPowerLossAtEveryOperationOfBulkRecovery(t *testing.T) {
 	for seed := range uint64(5) {
 		for n, crashed := 1, true; crashed; n++ {
 			r := newBulkTestHost(t, seed)
@@ -202,7 +202,7 @@ func TestPowerCutAtEveryOperationWhileManyLogsAreRecovered(t *testing.T) {
 	}
 }
 
-func TestDamageInOneOfManyLogsIsFoundAfterAKill(t *testing.T) {
+func TestCorruptionInOneOfManyLogsIsFoundAfterAKill(t *testing.T) {
 	r := newBulkTestHost(t, 1)
 	for _, l := range r.three(r.start(), small(), true) {
 		r.fill(l, 3)
@@ -217,7 +217,7 @@ func TestDamageInOneOfManyLogsIsFoundAfterAKill(t *testing.T) {
 }
 
 // The transaction of log 0 is open, that of log 1 committed, and that of log 2 aborted.
-func TestTransactionsOfManyLogsSurviveAKillAndAPowerCut(t *testing.T) {
+func TestTransactionsOfManyLogsSurviveAKillAndPowerLoss(t *testing.T) {
 	r := newBulkTestHost(t, 1)
 	for i, l := range r.three(r.start(), small(), true) {
 		mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: 1}))
@@ -239,7 +239,7 @@ func TestTransactionsOfManyLogsSurviveAKillAndAPowerCut(t *testing.T) {
 }
 
 // A descriptor that no log owns would keep the space of its segment after retention has deleted it.
-func TestRecoveryThatGivesUpLeavesNoFileOpen(t *testing.T) {
+func TestAbandonedRecoveryLeavesNoFileOpen(t *testing.T) {
 	r, c := newBulkTestHost(t, 1), commitlog.DefaultConfig()
 	for _, l := range r.three(r.start(), c, true) {
 		mustAppend(t, l, fixture.Spec{Size: 100 << 10}) // too much to be written again
@@ -326,7 +326,7 @@ func TestOnlyLargeLogsAmongManyAreRecoveredOneByOne(t *testing.T) {
 
 // A log that is too small for an index entry leaves its index files alone while it runs. A power
 // cut may have left entries of lost records in them, which Kafka would trust after a clean stop.
-func TestIndexOfASmallLogIsWrittenAtTheStop(t *testing.T) {
+func TestIndexOfASmallLogIsWrittenAtShutdown(t *testing.T) {
 	for kept := range int64(2) {
 		r := newTestHost(t, 1)
 		l := r.log(r.start(), orders, 1)

@@ -24,7 +24,7 @@ import (
 )
 
 // A directory that Kafka closed is opened without recovery, and written to; one that it did not close is recovered.
-func TestKafkaDirectoryIsTakenOver(t *testing.T) {
+func TestKafkaLogDirectoryIsOpened(t *testing.T) {
 	for _, clean := range []bool{true, false} {
 		r := newTestHost(t, 1)
 		fixture.UnpackKafkaDir(t, r.disk, "/k")
@@ -70,7 +70,7 @@ func TestKafkaDirectoryIsTakenOver(t *testing.T) {
 	}
 }
 
-func TestOpenAllTellsOfEachLog(t *testing.T) {
+func TestOpenAllReportsEachLog(t *testing.T) {
 	r := newTestHost(t, 1, "/a", "/b")
 	d := r.start()
 	rs := []OpenRequest{
@@ -158,7 +158,7 @@ func TestNewLogsCostTwoSyncsEach(t *testing.T) {
 	r.close(d)
 }
 
-func TestConcurrentOpensAndDeletesDoNotMix(t *testing.T) {
+func TestConcurrentOpensAndDeletesAreSerialized(t *testing.T) {
 	r := newTestHost(t, 1, "/a", "/b")
 	d := r.start()
 	stop := r.run(d)
@@ -195,7 +195,7 @@ func TestConcurrentOpensAndDeletesDoNotMix(t *testing.T) {
 }
 
 // Recovery leaves a processor to others, however many threads are asked for.
-func TestRecoveryIsBounded(t *testing.T) {
+func TestRecoveryConcurrencyIsBounded(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
 	r := newTestHost(t, 1, "/a", "/b")
 	r.o.RecoveryThreads = 2
@@ -294,7 +294,7 @@ func TestTenThousandPartitionsWithFewFiles(t *testing.T) {
 	r.close(d)
 }
 
-func TestOnTheRealFilesystem(t *testing.T) {
+func TestDirsOnTheRealFileSystem(t *testing.T) {
 	root := t.TempDir()
 	o := DirsOptions{Paths: []string{filepath.Join(root, "a"), filepath.Join(root, "deep", "b")}, ClusterID: "c", NodeID: 1}
 	for round := range int64(3) {

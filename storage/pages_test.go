@@ -34,7 +34,7 @@ func (c *evictionCounter) OpenFile(name string, flag int, perm fs.FileMode) (vfs
 
 func (f countedFile) Evict(_, n int64) { f.evicted.Add(n) }
 
-func TestFastLogGivesWayInThePageWindow(t *testing.T) {
+func TestFastestLogIsEvictedFromThePageCacheFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
 		counter := &evictionCounter{FS: r.disk}
@@ -74,7 +74,7 @@ func TestFastLogGivesWayInThePageWindow(t *testing.T) {
 }
 
 // With two, it would get only half of the pages.
-func TestMovedLogHasOneWindow(t *testing.T) {
+func TestMovedLogHasOnePageCacheWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1, "/a", "/b")
 		r.o.PageCacheWindow = 20 << 20
@@ -105,7 +105,7 @@ func TestFairShare(t *testing.T) {
 	}
 }
 
-func TestPageWindowFollowsTheMemory(t *testing.T) {
+func TestDefaultPageCacheWindowScalesWithMemory(t *testing.T) {
 	for memory, want := range map[int64]int64{0: 0, 512 << 20: 256 << 20, 8 << 30: 1 << 30, 100 << 30: 5 << 30} {
 		if got := DefaultPageCacheWindow(memory); got != want {
 			t.Errorf("%d bytes of memory: window %d, want %d", memory, got, want)

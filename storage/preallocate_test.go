@@ -95,7 +95,7 @@ func (r *testHost) zeros(l *commitlog.Log) int64 {
 	return int64(r.size(files.SegmentPath(l.Dir(), 0, files.SuffixLog))) - l.Size()
 }
 
-func TestOnlyBusyLogsHaveSpace(t *testing.T) {
+func TestOnlyBusyLogsGetPreallocatedSpace(t *testing.T) {
 	for name, end := range map[string]func(*testing.T, *testHost, *commitlog.Log){
 		"idle": func(*testing.T, *testHost, *commitlog.Log) { after(idleAfter + 2*time.Second) },
 		"slow": func(t *testing.T, _ *testHost, l *commitlog.Log) { stream(t, l, 1, idleAfter+2*time.Second) },

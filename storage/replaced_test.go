@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/storage/mark"
 )
 
-func TestReplacedLogStaysUntilItsReplacementEnds(t *testing.T) {
+func TestPreRebuildLogIsKeptUntilTheRebuildEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
 		r.o.StrayTTL = time.Hour

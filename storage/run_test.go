@@ -75,7 +75,7 @@ func TestFlusherBoundsTheAgeOfUnsyncedBytes(t *testing.T) {
 }
 
 // Many requests while a sync runs share the next one, and none is forgotten.
-func TestRequestsShareASync(t *testing.T) {
+func TestConcurrentSyncRequestsShareOneSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
 		r.o.FlushInterval = 0
@@ -140,7 +140,7 @@ func TestSlowSyncOfOnePartitionDelaysNoOther(t *testing.T) {
 	})
 }
 
-func TestFailedSyncTakesTheDirectoryOfflineAndNoOther(t *testing.T) {
+func TestFailedSyncTakesOnlyItsDirectoryOffline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1, "/a", "/b")
 		d := r.start()
@@ -224,7 +224,7 @@ func TestWriteErrorTakesTheDirectoryOffline(t *testing.T) {
 	})
 }
 
-func TestDiskThatHangsHoldsUpNobodyElse(t *testing.T) {
+func TestStalledDiskDoesNotBlockOtherDirectories(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1, "/a", "/b")
 		r.o.StallTimeout = 10 * time.Second
@@ -265,7 +265,7 @@ func TestDiskThatHangsHoldsUpNobodyElse(t *testing.T) {
 	})
 }
 
-func TestFullDiskRefusesAppendsAndResumes(t *testing.T) {
+func TestFullDiskRejectsAppendsUntilSpaceIsFreed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
 		r.disk.SetCapacity(2 << 20)
@@ -318,7 +318,7 @@ func TestFullDiskRefusesAppendsAndResumes(t *testing.T) {
 }
 
 // A disk that is full in spite of the reserve refuses, too, and nothing goes offline.
-func TestDiskFilledByOthersRefusesAppends(t *testing.T) {
+func TestDiskFilledByOtherProgramsRejectsAppends(t *testing.T) {
 	r := newTestHost(t, 1)
 	d := r.start()
 	l := r.log(d, orders, 1)
@@ -380,7 +380,7 @@ func TestCheckpointsAreWrittenWhenTheyChanged(t *testing.T) {
 }
 
 // The recovery point on disk is lowered before a log is cut, and a log that is cut is not checkpointed above the cut.
-func TestRecoveryPointOnRecordNeverLiesAboveACut(t *testing.T) {
+func TestCheckpointedRecoveryPointNeverExceedsATruncation(t *testing.T) {
 	r := newTestHost(t, 1)
 	d := r.start()
 	l := r.log(d, orders, 1)
@@ -446,7 +446,7 @@ func TestRetentionRunsAtItsInterval(t *testing.T) {
 }
 
 // A wall clock jump expires no session and deletes no data.
-func TestRetentionGoesByTheClockForExpiry(t *testing.T) {
+func TestRetentionUsesTheExpiryClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
 		var step atomic.Int64
@@ -479,7 +479,7 @@ func TestRetentionGoesByTheClockForExpiry(t *testing.T) {
 	})
 }
 
-func TestRunEndsAndLeavesNothing(t *testing.T) {
+func TestRunLeaksNoGoroutines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // the bubble fails if a goroutine is left
 		r := newTestHost(t, 1, "/a", "/b")
 		d := r.start()
@@ -503,7 +503,7 @@ func TestRunEndsAndLeavesNothing(t *testing.T) {
 	})
 }
 
-func TestMetricsTellWhatTheDisksDo(t *testing.T) {
+func TestMetricsReportDiskActivity(t *testing.T) {
 	r := newTestHost(t, 1)
 	registry := prometheus.NewRegistry()
 	r.o.Registerer = registry
@@ -525,7 +525,7 @@ func TestMetricsTellWhatTheDisksDo(t *testing.T) {
 }
 
 // After many synced bytes the recovery points are written at once, so that a start after a crash need not read them again.
-func TestRecoveryPointsFollowTheBytes(t *testing.T) {
+func TestRecoveryPointsAreWrittenEarlyAfterLargeSyncs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
 		r.o.HighWatermarkInterval = time.Hour

@@ -61,7 +61,7 @@ func TestScrubberFindsAFlippedBit(t *testing.T) {
 }
 
 // When others fill the disk, the room that was kept goes to the checkpoints; once there is space again it is kept anew.
-func TestBallastMakesRoomForCheckpoints(t *testing.T) {
+func TestDeletingTheBallastFreesSpaceForCheckpoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 1 << 20
 		r := newTestHost(t, 1)
@@ -109,7 +109,7 @@ func TestBallastMakesRoomForCheckpoints(t *testing.T) {
 }
 
 // A broker that a full disk has stopped, however, comes up on it: what is there is read, and once there is room all goes on.
-func TestStartOnAFullDisk(t *testing.T) {
+func TestStartupSucceedsOnAFullDisk(t *testing.T) {
 	for _, kill := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newTestHost(t, 1)
@@ -175,7 +175,7 @@ func TestCordonedDirectoriesGetNoNewLogs(t *testing.T) {
 }
 
 // The scrubber hands on what is sound, each range once, of logs that are not compacted.
-func TestScrubberSumsWhatIsSound(t *testing.T) {
+func TestScrubberReportsChecksumsOfIntactRanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
 		r.o.Scrub = ScrubOptions{BytesPerSecond: 1 << 20, Interval: time.Hour}
@@ -211,7 +211,7 @@ func TestScrubberSumsWhatIsSound(t *testing.T) {
 	})
 }
 
-func TestDamageEndsWithItsSegment(t *testing.T) {
+func TestCorruptionIsClearedWhenItsSegmentIsDeleted(t *testing.T) {
 	r := newTestHost(t, 1)
 	d := r.start()
 	defer r.close(d)

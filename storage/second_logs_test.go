@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/storage/mark"
 )
 
-func TestSecondLogWithItsOwnRecordsIsKeptAndNamed(t *testing.T) {
+func TestDivergedDuplicateLogIsQuarantinedAndReported(t *testing.T) {
 	for _, written := range []int64{5, 100} {
 		r := newTestHost(t, 1)
 		d, _ := r.startWithRecords()

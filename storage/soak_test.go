@@ -16,7 +16,7 @@ import (
 
 // A day passes in which logs with every policy are written to all the time: once retention and compaction have caught up,
 // the disk holds no more than before, nothing is set aside, and no file is left behind.
-func TestADayAtAStableSize(t *testing.T) {
+func TestDiskUsageStaysStableForADay(t *testing.T) {
 	testkit.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)

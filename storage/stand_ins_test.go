@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/storage/mark"
 )
 
-func TestDiskThatReturnsDisprovesTheLossOfAnEmptyStandIn(t *testing.T) {
+func TestReturningDiskClearsLossReportOfAnEmptyPlaceholder(t *testing.T) {
 	for name, c := range map[string]struct {
 		written                          int
 		hidden, crash, older, wantMarked bool

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/storage/dirstate"
 )
 
-func TestStrayIsListedAndAKeepFileSavesItAtOnce(t *testing.T) {
+func TestStrayIsListedAndProtectedByAKeepFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
 		r.o.StrayTTL = time.Minute
@@ -49,7 +49,7 @@ func TestStrayIsListedAndAKeepFileSavesItAtOnce(t *testing.T) {
 	})
 }
 
-func TestStrayDoesNotAgeWhileTheClusterIsOff(t *testing.T) {
+func TestStrayDoesNotAgeWhileTheClusterIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const off = 48 * time.Hour
 		r := newTestHost(t, 1)

@@ -168,7 +168,7 @@ func TestRequestsForManyLogsWaitForOneSync(t *testing.T) {
 
 // After a crash the journal keeps earlier releases out, which fail to read their marker of a clean
 // shutdown. A start and a clean stop leave nothing of it.
-func TestJournalKeepsOtherProgramsOutUntilItIsReplayed(t *testing.T) {
+func TestJournalLocksOutOtherProgramsUntilItIsReplayed(t *testing.T) {
 	r := newTestHost(t, 1)
 	r.journaled(3, 2)
 	r.loseUnsynced()
@@ -196,7 +196,7 @@ func TestJournalKeepsOtherProgramsOutUntilItIsReplayed(t *testing.T) {
 
 // After a power cut, a start salvages a damaged journal, and a repair does the same. That keeps
 // what the other commits hold, and gives no lost offset out again.
-func TestDamagedJournalIsReportedAndRepaired(t *testing.T) {
+func TestCorruptJournalIsReportedAndRepaired(t *testing.T) {
 	const second = wal.BlockSize // each commit has one block
 	for _, c := range []struct{ unreadable, repair bool }{{}, {true, false}, {false, true}, {true, true}} {
 		r := newTestHost(t, 1)
@@ -243,7 +243,7 @@ func unreadableAt(path string, pos int64) func(vfs.Op) *vfs.Fault {
 }
 
 // A lost last commit leaves no gap, so only the doubt tells of it. No power cut may lose that.
-func TestSalvageRecordsItsDoubtFirst(t *testing.T) {
+func TestSalvageRecordsTheSuspectedLossFirst(t *testing.T) {
 	for _, missing := range []bool{false, true} {
 		for n, crashed := 1, true; crashed; n++ {
 			r := newTestHost(t, uint64(n))
@@ -267,7 +267,7 @@ func TestSalvageRecordsItsDoubtFirst(t *testing.T) {
 }
 
 // After a kill the segments have all records, so a damaged journal costs nothing.
-func TestDamagedJournalAfterAKillLosesNothing(t *testing.T) {
+func TestCorruptJournalAfterAKillLosesNothing(t *testing.T) {
 	for _, wholeDisk := range []bool{true, false} {
 		r := newTestHost(t, 1)
 		logged := r.captureLogs()
@@ -298,7 +298,7 @@ type fileByFile struct{ vfs.FS }
 func (fileByFile) OpenDisk(string) (vfs.Disk, error) { return nil, errors.ErrUnsupported }
 
 // Linux reports a failed write-back to the first sync of each file, and of the file system.
-func TestOneStartAfterFailedWrites(t *testing.T) {
+func TestSingleRestartClearsOldWriteErrors(t *testing.T) {
 	for _, c := range []struct{ journal, noticed bool }{{true, true}, {true, false}, {false, true}} {
 		r := newTestHost(t, 1)
 		d, logs := r.journaled(5, 3)
@@ -339,7 +339,7 @@ func TestOneStartAfterFailedWrites(t *testing.T) {
 }
 
 // A salvage does not undo a truncation whose release was in the damaged commit.
-func TestSalvageWritesOverNoRecords(t *testing.T) {
+func TestSalvageOverwritesNoRecords(t *testing.T) {
 	r := newTestHost(t, 1)
 	_, logs := r.journaled(1, 3)
 	r.must(logs[0].TruncateTo(0, 1))
@@ -357,7 +357,7 @@ func TestSalvageWritesOverNoRecords(t *testing.T) {
 
 // The journal proves that a segment had the bytes before its entries, even if no checkpoint says
 // so.
-func TestSegmentThatLostSyncedBytesIsDamaged(t *testing.T) {
+func TestSegmentThatLostSyncedBytesIsCorrupt(t *testing.T) {
 	segment := files.SegmentPath("/d/many-0", 0, files.SuffixLog)
 	for name, harm := range map[string]func(*testHost){
 		"shortened": func(r *testHost) { r.edit(segment, func([]byte) []byte { return nil }) },
@@ -385,7 +385,7 @@ func TestSegmentThatLostSyncedBytesIsDamaged(t *testing.T) {
 }
 
 // A page that the kernel could not write and has dropped is not copied into the journal.
-func TestJournalTakesNoDroppedPage(t *testing.T) {
+func TestDroppedPageIsNotCopiedIntoTheJournal(t *testing.T) {
 	r := newTestHost(t, 1)
 	d, logs := r.journaled(1, 1)
 	r.fill(logs[0], 1)
@@ -438,7 +438,7 @@ func TestFullDiskRetiresTheJournal(t *testing.T) {
 }
 
 // On a file system that ignores case, a topic does not get the records of a deleted one.
-func TestJournalTellsNamesApartByCase(t *testing.T) {
+func TestJournalDistinguishesNamesByCase(t *testing.T) {
 	r := newTestHost(t, 1)
 	r.disk.IgnoreCase()
 	d, logs := r.journaled(1, 2)
@@ -467,7 +467,7 @@ func TestJournalHoldsNoMoreLogsThanTheFileCache(t *testing.T) {
 }
 
 // The power may fail again after the replay, before any log is recovered.
-func TestReplayIsDurableBeforeTheJournalGoes(t *testing.T) {
+func TestReplayIsDurableBeforeTheJournalIsDeleted(t *testing.T) {
 	for name, replay := range map[string]func(*testHost){
 		"start":  func(r *testHost) { r.start() },
 		"repair": func(r *testHost) { r.must(inspect.ReplayJournal(r.disk, "/d")) },
@@ -500,7 +500,7 @@ func TestFailedCommitOfTheJournalUndoesNoTruncation(t *testing.T) {
 }
 
 // Somebody may remove the directory that an earlier release complains about, and run that release.
-func TestJournalWithoutItsListIsNotThrownAway(t *testing.T) {
+func TestJournalWithoutItsListIsNotDiscarded(t *testing.T) {
 	list := join("/d", dirstate.ShutdownFile)
 	for name, harm := range map[string]func(r *testHost, file string){
 		"list":  func(r *testHost, _ string) { r.must(r.disk.RemoveAll(list)) },

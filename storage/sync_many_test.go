@@ -46,7 +46,7 @@ func syncsOf(f *vfs.Faulty) (n int) {
 }
 
 // A start after kill -9 syncs many logs at once. What it found, and may serve, a power cut right after it does not take.
-func TestRecoveryOfManyLogsSyncsTheDisk(t *testing.T) {
+func TestBulkRecoverySyncsTheFileSystem(t *testing.T) {
 	for _, many := range []int{10, 11} {
 		r := newTestHost(t, 1)
 		r.o.SharedSyncThreshold = many
@@ -106,7 +106,7 @@ func TestManyLogsAreFlushedTogether(t *testing.T) {
 }
 
 // A sync of the disk that fails is final, like that of a file: nothing that it was to cover counts as synced.
-func TestFailedSyncOfTheDiskIsFinal(t *testing.T) {
+func TestFailedFileSystemSyncIsFinal(t *testing.T) {
 	r := newTestHost(t, 1)
 	r.o.SharedSyncThreshold = 3
 	d := r.start()
@@ -137,7 +137,7 @@ func TestFailedSyncOfTheDiskIsFinal(t *testing.T) {
 }
 
 // A log that is being cut is synced by itself, after the others.
-func TestLogInTheMiddleOfACutIsSyncedAlone(t *testing.T) {
+func TestLogBeingTruncatedIsSyncedSeparately(t *testing.T) {
 	r := newTestHost(t, 1)
 	d := r.start()
 	logs := r.many(d, 3)
@@ -172,7 +172,7 @@ type noDisk struct{ vfs.FS }
 
 func (noDisk) OpenDisk(string) (vfs.Disk, error) { return nil, errors.ErrUnsupported }
 
-func TestWithoutASyncOfTheDiskEachLogIsSynced(t *testing.T) {
+func TestEachLogIsSyncedWithoutSyncfs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
 		r.o.SharedSyncThreshold = 2
@@ -208,7 +208,7 @@ func TestWithoutASyncOfTheDiskEachLogIsSynced(t *testing.T) {
 }
 
 // A sync of the whole filesystem may take long while the process runs, but it does not hold up its end.
-func TestHungSyncOfTheDiskDoesNotHoldUpTheEnd(t *testing.T) {
+func TestHungFileSystemSyncDoesNotBlockShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
 		r.o.SharedSyncThreshold, r.o.StallTimeout = 2, 10*time.Second

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestSyncIsOverdueOnlyBeyondItsTopicsSettings(t *testing.T) {
+func TestSyncIsOverdueOnlyAfterTheTopicsFlushInterval(t *testing.T) {
 	for _, c := range []struct{ broker, topic, want time.Duration }{
 		{time.Second, 0, 59 * time.Second},
 		{time.Second, 20 * time.Second, 40 * time.Second},

@@ -54,7 +54,7 @@ func TestARequestedSyncOvertakesOtherLogs(t *testing.T) {
 	}
 }
 
-func TestACopyPausesUntilItsSyncBegins(t *testing.T) {
+func TestCatchUpIsThrottledUntilItsSyncBegins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
 		r.o.FlushInterval = 0 // the pause must end without the flusher
@@ -76,7 +76,7 @@ func TestACopyPausesUntilItsSyncBegins(t *testing.T) {
 	})
 }
 
-func TestFsyncLogIsFlushedSoonWhateverTheInterval(t *testing.T) {
+func TestFsyncLogIsFlushedSoonRegardlessOfTheInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
 		r.o.FlushInterval = 0

@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
-func TestVanishedFilesFailTheirLog(t *testing.T) {
+func TestExternallyDeletedFilesFailTheirLog(t *testing.T) {
 	first := files.SegmentPath("/d/orders-0", 0, files.SuffixLog)
 	for name, harm := range map[string]func(r *testHost, active string){
 		"directory":      func(r *testHost, _ string) { r.must(r.disk.RemoveAll("/d/orders-0")) },
@@ -69,7 +69,7 @@ func testDeletedFiles(t *testing.T, harm func(r *testHost, active string), how s
 	}
 }
 
-func TestVanishedLogDirectoryGoesOffline(t *testing.T) {
+func TestExternallyDeletedLogDirectoryGoesOffline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1, "/a", "/b", "/c")
 		d := r.start()
@@ -107,7 +107,7 @@ func testFilesThatAreReplacedByCopies(t *testing.T, noSendfile bool) {
 }
 
 // Each change comes after the check has listed the segments, and before it looks for their files.
-func TestOwnChangesAreNoVanishedFiles(t *testing.T) {
+func TestFileCheckIgnoresTheBrokersOwnChanges(t *testing.T) {
 	for name, change := range map[string]func(*Dirs, *commitlog.Log) error{
 		"truncation": func(_ *Dirs, l *commitlog.Log) error { return l.TruncateTo(fixture.AnyEpoch, 3) },
 		"deletion":   func(d *Dirs, _ *commitlog.Log) error { return d.Delete(orders) },

@@ -37,7 +37,7 @@ func (s *scenario) evictIDs(keep int, writes *RecentWrites) (ids []string, prefi
 	return ids, prefix
 }
 
-func TestOldestIDsOfTheLargestPrefixGo(t *testing.T) {
+func TestEvictionRemovesOldestIDsOfTheLargestPrefix(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	for want, name := range map[string]func(int) string{
 		"team1-sink-": func(i int) string { return fmt.Sprintf("team1-sink-%d-%d", i%8, i/8) },
@@ -60,7 +60,7 @@ func TestOldestIDsOfTheLargestPrefixGo(t *testing.T) {
 	}
 }
 
-func TestLiveIDsStay(t *testing.T) {
+func TestActiveIDsAreNotEvicted(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		run  func(*scenario, *RecentWrites)
@@ -92,7 +92,7 @@ func TestLiveIDsStay(t *testing.T) {
 	}
 }
 
-func TestNoOtherIDGoesInPlaceOfLiveOnes(t *testing.T) {
+func TestNoOtherIDIsEvictedInPlaceOfActiveOnes(t *testing.T) {
 	s, writes := newScenario(t), &RecentWrites{}
 	s.takeSamples(writes, windowSamples+1, false) // x is idle
 	s.initIDs(1000, 1, func(i int) string { return fmt.Sprint("job-", i) })
@@ -102,7 +102,7 @@ func TestNoOtherIDGoesInPlaceOfLiveOnes(t *testing.T) {
 	}
 }
 
-func TestDeadPartitionHoldsNoLaterIDs(t *testing.T) {
+func TestOfflinePartitionDoesNotBlockEvictionOfLaterIDs(t *testing.T) {
 	s, writes := newScenario(t), &RecentWrites{}
 	s.takeSamples(writes, 1, true)
 	s.apply(metadata.SyncTxns{})
@@ -113,7 +113,7 @@ func TestDeadPartitionHoldsNoLaterIDs(t *testing.T) {
 	}
 }
 
-func TestRoomFollowsTheNames(t *testing.T) {
+func TestIDCapacityDependsOnNameLength(t *testing.T) {
 	s := newScenario(t)
 	s.initIDs(100, 0, func(i int) string { return fmt.Sprint(strings.Repeat("a", 10_000), i) })
 	if few, many := IDCapacity(s.im, 1<<20), IDCapacity(s.im, 1<<40); few > 60 || many >= metadata.MaxTxns {

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-func TestForgottenTransactionEndsByItsOwnMarker(t *testing.T) {
+func TestOrphanedTransactionIsResolvedOnlyByItsOwnMarkers(t *testing.T) {
 	records := newScenario(t).batch()
 	marker := func(epoch int16, revision uint64, commit bool) batch.Batch {
 		return batch.EndTxnMarker(batch.Marker{ProducerID: 7, ProducerEpoch: epoch, Decision: revision, Commit: commit})
@@ -72,7 +72,7 @@ func TestRecoveredDecisionEndsOnlyItsTransaction(t *testing.T) {
 	}
 }
 
-func TestOnlyAnInquiryEndsAForgottenTransaction(t *testing.T) {
+func TestOnlyOutcomeRecoveryEndsAnOrphanedTransaction(t *testing.T) {
 	for bump := range int16(2) {
 		s := newScenario(t).write()
 		s.store(MarkerBatch(s.prepare(true, bump), 0, 0))
@@ -86,7 +86,7 @@ func TestOnlyAnInquiryEndsAForgottenTransaction(t *testing.T) {
 	}
 }
 
-func TestLogThatIsBehindRaisesNoAlarm(t *testing.T) {
+func TestLogBehindTheMetadataIsNotARollback(t *testing.T) {
 	for bump := range int16(2) {
 		s := newScenario(t)
 		for i, step := range []func(){
@@ -101,7 +101,7 @@ func TestLogThatIsBehindRaisesNoAlarm(t *testing.T) {
 	}
 }
 
-func TestCatchUpLeavesUsedEpochsBehind(t *testing.T) {
+func TestUsedEpochsAreSkippedAfterAMetadataRollback(t *testing.T) {
 	s := newScenario(t).write()
 	older := s.im
 	s.finish(true, 1, survives).write().finish(true, 1, survives).write()

@@ -123,7 +123,7 @@ func (s *scenario) lost() string {
 	return map[bool]string{true: map[bool]string{true: "commit", false: "abort"}[d.Outcome == metadata.OutcomeCommit]}[ok]
 }
 
-func TestOpenTransactionGetsItsOwnDecision(t *testing.T) {
+func TestLostMarkerHasTheOutcomeOfTheOpenTransaction(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		run  func(*scenario)
@@ -175,7 +175,7 @@ func TestOpenTransactionGetsItsOwnDecision(t *testing.T) {
 	}
 }
 
-func TestBatchAfterWhollyLostTransactionsFollowsAMarker(t *testing.T) {
+func TestMarkerPrecedesTheFirstBatchAfterLostTransactions(t *testing.T) {
 	s := newScenario(t).write().commit(survives).begin().abort(lost).begin()
 	d, write, err := s.view().MarkerBeforeBatch(0)
 	if !write || err != nil {
@@ -213,7 +213,7 @@ func TestTransactionOfUnknownOutcomeStaysOpen(t *testing.T) {
 	}
 }
 
-func TestDecisionIsReleasedOnceItsMarkerIsSynced(t *testing.T) {
+func TestOutcomeIsReleasedOnceItsMarkerIsSynced(t *testing.T) {
 	s := newScenario(t).write().commit(lost)
 	var k OutcomeReleaser
 	round := func(want string) []ProducerView {

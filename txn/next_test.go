@@ -7,7 +7,7 @@ import (
 )
 
 // A revision that ran further ahead of the log would hide a power failure from a commit.
-func TestSharedEntriesKeepRevisionsAtMostOneAheadOfTheLog(t *testing.T) {
+func TestPipeliningKeepsRevisionsAtMostOneAheadOfTheLog(t *testing.T) {
 	m, at := &stateMachine{t: t, im: metadata.Empty()}, []metadata.TxnPartition{{Partition: 1}}
 	p, _ := m.init(Producer{-1, -1})
 	current := func() *metadata.Txn { x, _ := m.im.Txn("x"); return x }

@@ -77,8 +77,8 @@ func newStateMachine(t *testing.T, r Rules) *stateMachine {
 
 func none() Producer { return Producer{-1, -1} }
 
-// TestEpochsThatAreUsedUpGiveANewID in both protocols, also by way of a fence, and the old id is of no use any more.
-func TestEpochsThatAreUsedUpGiveANewID(t *testing.T) {
+// TestEpochExhaustionAssignsANewProducerID in both protocols, also by way of a fence, and the old id is of no use any more.
+func TestEpochExhaustionAssignsANewProducerID(t *testing.T) {
 	for _, bump := range []bool{true, false} {
 		m := newStateMachine(t, Rules{MaxEpoch: 3})
 		p, err := m.init(none())
@@ -119,8 +119,8 @@ func TestEpochsThatAreUsedUpGiveANewID(t *testing.T) {
 	}
 }
 
-// TestProducersRecover is KIP-360: with the current epoch, again when the answer was lost, and not with an older one.
-func TestProducersRecover(t *testing.T) {
+// TestProducerRecoversWithAnEpochBump is KIP-360: with the current epoch, again when the answer was lost, and not with an older one.
+func TestProducerRecoversWithAnEpochBump(t *testing.T) {
 	m := newStateMachine(t, Rules{})
 	p, _ := m.init(none())
 	next, err := m.init(p)
@@ -141,7 +141,7 @@ func TestProducersRecover(t *testing.T) {
 	}
 }
 
-func TestRefusals(t *testing.T) {
+func TestInvalidRequestsAreRejected(t *testing.T) {
 	m := newStateMachine(t, Rules{})
 	if err := m.add(Producer{1, 0}); !errors.Is(err, ErrUnknownProducer) {
 		t.Errorf("unknown transactional id: %v", err)
@@ -175,8 +175,8 @@ func TestRefusals(t *testing.T) {
 
 func second(_ Producer, err error) error { return err }
 
-// TestClockGoesByTheTimeSinceItSawTheTransaction, not by wall clocks, and gives a new coordinator's clock a full term.
-func TestClockGoesByTheTimeSinceItSawTheTransaction(t *testing.T) {
+// TestTimeoutUsesMonotonicTimeSinceFirstObserved, not by wall clocks, and gives a new coordinator's clock a full term.
+func TestTimeoutUsesMonotonicTimeSinceFirstObserved(t *testing.T) {
 	m := newStateMachine(t, Rules{MaxTimeout: time.Hour})
 	p, _ := m.init(none())
 	if err := m.add(p); err != nil {

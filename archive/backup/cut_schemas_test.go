@@ -12,7 +12,7 @@ import (
 
 // Before each step of the data topic's leader, the test writes a new schema and a record that uses
 // it.
-func TestSchemasAreCutAfterTheirRecords(t *testing.T) {
+func TestBackupContainsTheSchemaOfEveryRecord(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
 		schemas := metadata.PartitionID{Topic: uuid.UUID{3}}
 		r.apply(metadata.CreateTopic{

@@ -23,7 +23,7 @@ func endOf(p *archive.Backup, id metadata.PartitionID) int64 {
 }
 
 // Before each call to a leader, the test writes a record and commits a group's offset for it.
-func TestOffsetsAreCutBeforeTheirRecords(t *testing.T) {
+func TestBackupHasNoGroupOffsetAheadOfItsRecords(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
 		r.onStep(func(_ context.Context, to metadata.BrokerID, _ int32) error {
 			if to == 2 {
@@ -41,7 +41,7 @@ func TestOffsetsAreCutBeforeTheirRecords(t *testing.T) {
 	})
 }
 
-func TestCommitWaitsForTheCut(t *testing.T) {
+func TestTxnCommitWaitsWhileEndOffsetsAreChosen(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
 		commit, passed := r.begin(), make(chan struct{})
 		r.once(3, stepOthers, func() {
@@ -67,7 +67,7 @@ func TestCommitWaitsForTheCut(t *testing.T) {
 // would lack it.
 //
 // A cut is taken again if a transaction ended in it, or a leader changed.
-func TestCutIsTakenAgain(t *testing.T) {
+func TestBackupIsRetriedAfterTxnEndOrLeaderChange(t *testing.T) {
 	for name, happen := range map[string]func(*testCluster, metadata.Command) error{
 		"a deposed controller commits": func(r *testCluster, commit metadata.Command) error { return r.propose(commit) },
 		"a leader fails":               func(*testCluster, metadata.Command) error { return errors.New("refused") },
@@ -99,7 +99,7 @@ func TestCutIsTakenAgain(t *testing.T) {
 	}
 }
 
-func TestTopicDeletedDuringTheCutIsLeftOut(t *testing.T) {
+func TestTopicDeletedDuringBackupIsOmitted(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
 		r.write(data, false)
 		r.once(3, stepOthers, func() { r.apply(metadata.DeleteTopic{ID: data.Topic}) })
@@ -111,7 +111,7 @@ func TestTopicDeletedDuringTheCutIsLeftOut(t *testing.T) {
 
 // The metadata shows the transaction as complete. So if the backup lacked its marker, a restore
 // would abort its records.
-func TestLogThatHasLostAMarkerIsNotCut(t *testing.T) {
+func TestNoEndOffsetIsChosenWhileTxnMarkerIsLost(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
 		r.apply(r.begin())
 		r.apply(metadata.CompleteTxn{ID: "x", Revision: r.txn().Revision})
@@ -128,7 +128,7 @@ func TestLogThatHasLostAMarkerIsNotCut(t *testing.T) {
 	})
 }
 
-func TestRecordsPurgedBeforeTheirUploadMakeThePointPartial(t *testing.T) {
+func TestRecordsDeletedBeforeUploadMakeBackupPartial(t *testing.T) {
 	for retention, partial := range map[string]bool{"-1": true, "1000000": false} {
 		inBubble(t, func(r *testCluster) {
 			r.write(data, false)
@@ -141,7 +141,7 @@ func TestRecordsPurgedBeforeTheirUploadMakeThePointPartial(t *testing.T) {
 	}
 }
 
-func TestDeletionWaitsForTheUploadOfACutButNotForEver(t *testing.T) {
+func TestDeleteRecordsWaitsForBackupUploadUpToALimit(t *testing.T) {
 	for upload, partial := range map[time.Duration]bool{0: false, maxDeletionDelay + time.Second: true} {
 		inBubble(t, func(r *testCluster) {
 			r.write(data, false)
@@ -167,7 +167,7 @@ func TestDeletionWaitsForTheUploadOfACutButNotForEver(t *testing.T) {
 	}
 }
 
-func TestSilentLeaderHoldsNobodyForLongAndIsNamed(t *testing.T) {
+func TestUnresponsiveLeaderDoesNotBlockBackupAndIsReported(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
 		r.write(data, false)
 		good, _ := r.backUp()
@@ -200,7 +200,7 @@ func TestSilentLeaderHoldsNobodyForLongAndIsNamed(t *testing.T) {
 	})
 }
 
-func TestControllerChangesAtEachStep(t *testing.T) {
+func TestBackupToleratesControllerChangeAtEachStep(t *testing.T) {
 	for step := int32(stepBacklog); step <= stepUpload; step++ {
 		inBubble(t, func(r *testCluster) {
 			r.write(data, false)
@@ -222,7 +222,7 @@ func TestControllerChangesAtEachStep(t *testing.T) {
 	}
 }
 
-func TestPointHasOnlyWhatIsBackedUpAndWhole(t *testing.T) {
+func TestBackupCoversOnlyEnabledAndFullyRestoredTopics(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
 		one, restored := [][]metadata.BrokerID{{3}}, uuid.UUID{4}
 		r.apply(metadata.CreateTopic{

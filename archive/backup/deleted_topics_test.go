@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestDeletedTopicStaysForTheRetentionWhoeverIsTheController(t *testing.T) {
+func TestDeletedTopicBackupIsRetainedAcrossControllers(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
 		upload := func(end int64) {
 			r.must(errors.Join(r.brokers[3].UploadTo(r.t.Context(), []archive.UploadTarget{{PartitionID: data, End: end}})...))
@@ -55,7 +55,7 @@ func TestDeletedTopicStaysForTheRetentionWhoeverIsTheController(t *testing.T) {
 	}, "karst.backup", "false", "karst.backup.retention.ms", "600000", "karst.store.sweep.interval.ms", "30000")
 }
 
-func TestDeletionOutlastsARestartUntilItIsForgotten(t *testing.T) {
+func TestPendingTopicDeletionSurvivesRestartUntilRemoved(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "deleted")
 	open := func(want int) *DeletedTopics {
 		l, err := OpenDeletedTopics(dir, time.Now)

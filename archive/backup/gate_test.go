@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-func TestGateHoldsOnlyTheEndsOfTransactionsAndAlwaysOpens(t *testing.T) {
+func TestTxnGateBlocksOnlyTxnEndsAndAlwaysReopens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var g TxnGate
 		var proposed atomic.Int32

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-func TestNoObjectHoldsASecretSetting(t *testing.T) {
+func TestNoObjectContainsASecretSetting(t *testing.T) {
 	const jaas, harmless = "listener.name.a.plain.sasl.jaas.config", "log.retention.ms"
 	one := metadata.Resource{Type: metadata.ResourceBroker, Name: "1"}
 	all := metadata.Resource{Type: metadata.ResourceBroker}

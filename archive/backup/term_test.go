@@ -32,7 +32,7 @@ func (r *testCluster) wantBackups(after time.Duration, want int) {
 	}
 }
 
-func TestScheduleSurvivesControllersAndClocks(t *testing.T) {
+func TestScheduleSurvivesControllerAndClockChanges(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
 		r.wantBackups(0, 1)
 		for _, id := range []metadata.BrokerID{2, 3, 1} {
@@ -47,7 +47,7 @@ func TestScheduleSurvivesControllersAndClocks(t *testing.T) {
 	}, "karst.backup.interval.ms", "60000")
 }
 
-func TestJumpOfTheClockExpiresNoBackup(t *testing.T) {
+func TestClockJumpExpiresNoBackup(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
 		r.wantBackups(25*time.Second, 3)
 		r.set("karst.backup.interval.ms", "0")
@@ -81,7 +81,7 @@ func TestIntervalAndRetentionChangeAtRunTime(t *testing.T) {
 	}, "karst.store.sweep.interval.ms", "1000")
 }
 
-func TestBackupsGoOnAfterAnOutage(t *testing.T) {
+func TestBackupsResumeAfterAnOutage(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
 		r.store.SetFault(objectstest.Fault{Err: objectstest.ErrUnavailable}, objects.Put)
 		r.wantBackups(5*time.Minute, 1)
@@ -102,7 +102,7 @@ func TestBackupsGoOnAfterAnOutage(t *testing.T) {
 	}, "karst.backup.interval.ms", "60000")
 }
 
-func TestRefusedBackupIsAFailureIfBackupsAreOn(t *testing.T) {
+func TestRejectedBackupIsAFailureIfBackupsAreEnabled(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
 		r.backUp()
 		r.set("karst.backup", "false")
@@ -160,7 +160,7 @@ func TestNoBackupWithoutATopicOrTheStore(t *testing.T) {
 	}, "karst.backup", "false")
 }
 
-func TestPasswordHashesWithoutAKeyAreWarnedOf(t *testing.T) {
+func TestUnencryptedPasswordHashesCauseAWarning(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
 		if _, a := r.backUp(); a.Notes != nil || r.controller().Status().HashesUnencrypted {
 			t.Errorf("without users, got %v", a.Notes)
@@ -175,7 +175,7 @@ func TestPasswordHashesWithoutAKeyAreWarnedOf(t *testing.T) {
 	})
 }
 
-func TestClaimAfterARecovery(t *testing.T) {
+func TestStoreIsReclaimedAfterMetadataRecovery(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
 		r.write(data, false)
 		r.backUp()
@@ -221,7 +221,7 @@ func TestEmptyPrefixCanBeClaimedAfterACancelledTakeOver(t *testing.T) {
 
 // The controller has long failed to take ownership of the store, and is backing off, when a
 // take-over changes the ownership.
-func TestBackupsBeginAsSoonAsTheClaimIsBack(t *testing.T) {
+func TestBackupsStartAsSoonAsOwnershipIsRegained(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
 		r.apply(metadata.ReleaseStoreOwnership{})
 		r.wantBackups(10*time.Minute, 1)
@@ -231,7 +231,7 @@ func TestBackupsBeginAsSoonAsTheClaimIsBack(t *testing.T) {
 	}, "karst.backup.interval.ms", "60000")
 }
 
-func TestSweepsWorkWithTheShortestRetention(t *testing.T) {
+func TestGCWorksWithTheShortestRetention(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
 		r.store.SetFault(objectstest.Fault{Delay: 10 * time.Millisecond})
 		r.backUp()
@@ -243,7 +243,7 @@ func TestSweepsWorkWithTheShortestRetention(t *testing.T) {
 	}, "karst.backup.retention.ms", "1", "karst.store.sweep.interval.ms", "1000")
 }
 
-func TestOwnerGivesSignsOfLifeUntilItIsReplaced(t *testing.T) {
+func TestOwnerWritesHeartbeatsUntilItIsReplaced(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
 		time.Sleep(time.Minute)
 		if _, err := points.WatchOwner(r.t.Context(), r.store, nil); !errors.Is(err, points.ErrOwnerAlive) {
@@ -263,7 +263,7 @@ func TestOwnerGivesSignsOfLifeUntilItIsReplaced(t *testing.T) {
 	}, "karst.backup.interval.ms", "0")
 }
 
-func TestGoodBackupOutlastsNewerDamagedOnes(t *testing.T) {
+func TestIntactBackupIsKeptWhileNewerOnesAreCorrupt(t *testing.T) {
 	for _, corrupt := range []int{1, 5} { // 5 are more than an audit covers
 		inBubble(t, func(r *testCluster) {
 			var made []*archive.Backup

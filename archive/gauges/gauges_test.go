@@ -85,7 +85,7 @@ func TestUnknownValuesHaveNoSeries(t *testing.T) {
 	}
 }
 
-func TestAlertsNameTheseMetrics(t *testing.T) {
+func TestAlertRulesUseOnlyExportedMetrics(t *testing.T) {
 	rules, err := os.ReadFile("../../cmd/kctl/internal/metricscmd/rules.yaml")
 	if err != nil {
 		t.Fatal(err)

@@ -28,11 +28,11 @@ func must(t testing.TB, err error) {
 var hello = objects.Bytes([]byte("hello"))
 
 // An upload whose content fails, even after its last byte, leaves no object.
-func TestMemoryKeepsTheContract(t *testing.T) {
+func TestMemoryStoreSatisfiesContract(t *testing.T) {
 	objectstest.RunContractTests(t, objectstest.NewMemory(), 1100)
 }
 
-func TestOnlyErrorsThatMayPassAreRetried(t *testing.T) {
+func TestOnlyTemporaryErrorsAreRetried(t *testing.T) {
 	for _, c := range []struct {
 		name               string
 		fault              objectstest.Fault
@@ -104,7 +104,7 @@ func (s slow) Open(ctx context.Context, name string, offset, length int64) (io.R
 	})), n, err
 }
 
-func TestTheDeadlineMovesWithProgressButNotWithATrickle(t *testing.T) {
+func TestTimeoutIsExtendedByProgressButNotByATrickle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := objectstest.NewMemory()
 		m.SetRaw("a.piece", make([]byte, 4<<20))
@@ -158,7 +158,7 @@ func (k bodyRetainer) Put(_ context.Context, _ string, b objects.Body) error {
 	return objects.ErrDenied
 }
 
-func TestABodyIsNotReadAfterItsPut(t *testing.T) {
+func TestBodyIsNotReadAfterPutReturns(t *testing.T) {
 	var kept io.Reader
 	_ = objects.New(bodyRetainer{kept: &kept}, objects.Options{}).Put(t.Context(), "a.piece", hello)
 	if n, err := kept.Read(make([]byte, 5)); n != 0 || err == nil {
@@ -166,7 +166,7 @@ func TestABodyIsNotReadAfterItsPut(t *testing.T) {
 	}
 }
 
-func TestRefusedRequestsReachNoStore(t *testing.T) {
+func TestRejectedRequestsDoNotReachTheBackend(t *testing.T) {
 	m, ctx := objectstest.NewMemory(), t.Context()
 	reader := objects.New(m.Backend(), objects.Options{ReadOnly: true})
 	errs := []error{reader.Put(ctx, "a.piece", hello), reader.Delete(ctx, "a.piece"), m.List(ctx, "topics", nil)}
@@ -184,7 +184,7 @@ func TestRefusedRequestsReachNoStore(t *testing.T) {
 	}
 }
 
-func TestCheckNamesTheRequestThatFails(t *testing.T) {
+func TestCheckReportsTheFailingRequest(t *testing.T) {
 	for want, rule := range map[string]map[objects.Op]error{
 		"put get list delete":                              nil,
 		"put=denied get=skipped list delete":               {objects.Put: objects.ErrDenied},

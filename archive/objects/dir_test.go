@@ -20,12 +20,12 @@ func onDisk(fsys vfs.FS) *objects.Client {
 	return objects.New(objects.NewDirOn(fsys, "/mnt/karst"), objects.Options{Attempts: 1})
 }
 
-func TestDirectoryKeepsTheContract(t *testing.T) {
+func TestDirectoryStoreSatisfiesContract(t *testing.T) {
 	objectstest.RunContractTests(t, objects.New(objects.NewDir(filepath.Join(t.TempDir(), "new")), objects.Options{}), 10)
 	objectstest.RunContractTests(t, onDisk(vfs.NewMem(1)), 2500) // three pages
 }
 
-func TestAnUploadSurvivesAPowerCutOrLeavesNothing(t *testing.T) {
+func TestUploadIsAtomicAcrossPowerLoss(t *testing.T) {
 	content := objectstest.RandomBytes(1, 600_000)
 	for failAt, done := 1, false; !done; failAt++ {
 		disk := vfs.NewMem(uint64(failAt))
@@ -45,7 +45,7 @@ func TestAnUploadSurvivesAPowerCutOrLeavesNothing(t *testing.T) {
 	}
 }
 
-func TestLeftoversAreHiddenAndRemovedWhenOld(t *testing.T) {
+func TestTemporaryFilesAreHiddenAndRemovedWhenOld(t *testing.T) {
 	root := t.TempDir()
 	old, young := filepath.Join(root, ".tmp", "old"), filepath.Join(root, ".tmp", "young")
 	must(t, errors.Join(os.Mkdir(filepath.Dir(old), 0o700), os.WriteFile(old, nil, 0o600), os.WriteFile(young, nil, 0o600),
@@ -90,7 +90,7 @@ func TestAReadOnlyDirectoryIsDenied(t *testing.T) {
 	}
 }
 
-func TestNothingIsWrittenBelowAMountThatHasGone(t *testing.T) {
+func TestNothingIsWrittenToAnUnmountedDirectory(t *testing.T) {
 	root := filepath.Join(t.TempDir(), "store")
 	store := objects.New(objects.NewDir(root), objects.Options{Attempts: 2})
 	put := func() error { return store.Put(t.Context(), "topics/a.piece", objects.Bytes([]byte("a"))) }

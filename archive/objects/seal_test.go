@@ -21,7 +21,7 @@ func withKeys(t testing.TB, m *objectstest.Memory, text string) *objects.Client 
 	return objects.New(m.Backend(), objects.Options{Keys: keys, Attempts: 1})
 }
 
-func TestEncryptedStoreKeepsTheContract(t *testing.T) {
+func TestEncryptedStoreSatisfiesContract(t *testing.T) {
 	objectstest.RunContractTests(t, withKeys(t, objectstest.NewMemory(), newKey), 600)
 }
 
@@ -49,7 +49,7 @@ func TestKeysCanBeAddedAndRotated(t *testing.T) {
 	}
 }
 
-func TestEveryChangeOfAnEncryptedObjectIsDamage(t *testing.T) {
+func TestAnyModificationOfEncryptedObjectIsDetected(t *testing.T) {
 	const stored, n = "a.sealed.piece", objects.EncryptedChunkBytes
 	m, ctx, content := objectstest.NewMemory(), t.Context(), objectstest.RandomBytes(1, 2*objects.ChunkBytes+10)
 	s := withKeys(t, m, newKey)
@@ -83,7 +83,7 @@ func TestEveryChangeOfAnEncryptedObjectIsDamage(t *testing.T) {
 }
 
 // Stored objects outlive releases, so these bytes must always decrypt.
-func TestAnObjectOfTheFirstFormatOpens(t *testing.T) {
+func TestObjectInFirstEncryptionFormatDecrypts(t *testing.T) {
 	raw, err := hex.DecodeString("0101e491d353e981ea2691bd8ae042e15211eeb050b5dfc7f2b0fa6fc52a5acd88653f")
 	must(t, err)
 	m := objectstest.NewMemory()
@@ -93,7 +93,7 @@ func TestAnObjectOfTheFirstFormatOpens(t *testing.T) {
 	}
 }
 
-func TestKeysAreReadAsPeopleWriteThem(t *testing.T) {
+func TestParseKeysAcceptsCommonFormats(t *testing.T) {
 	want, err := objects.ParseKeys(newKey)
 	must(t, err)
 	const base64 = "+/v7+/v7+/v7+/v7+/v7+/v7+/v7+/v7+/v7+/v7+/s="
@@ -112,7 +112,7 @@ func TestKeysAreReadAsPeopleWriteThem(t *testing.T) {
 	}
 }
 
-func FuzzOpenSealed(f *testing.F) {
+func FuzzDecrypt(f *testing.F) {
 	m := objectstest.NewMemory()
 	s := withKeys(f, m, oldKey)
 	must(f, s.Put(f.Context(), "a.piece", hello))

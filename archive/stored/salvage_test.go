@@ -141,7 +141,7 @@ func (h *history) expect(got RebuiltCatalog, lost []archive.Range, dataObjects .
 	}
 }
 
-func TestSalvageRebuildsEpochsAndTransactions(t *testing.T) {
+func TestRebuildRestoresEpochsAndTransactions(t *testing.T) {
 	for _, earlier := range []bool{false, true} {
 		h := newHistory(t)
 		a := h.dataObjectOf(nil, h.record(0, 7), h.record(1, 8))
@@ -163,7 +163,7 @@ func TestSalvageRebuildsEpochsAndTransactions(t *testing.T) {
 	}
 }
 
-func TestSalvagePassesOverGarbageAndParts(t *testing.T) {
+func TestRebuildSkipsGarbageAndMergedParts(t *testing.T) {
 	h := newHistory(t)
 	a, b := h.uploadObject(0), h.uploadObject(1)
 	merged := h.dataObjectOf(nil, slices.Concat(h.batches[a.Name], h.batches[b.Name])...)
@@ -176,7 +176,7 @@ func TestSalvagePassesOverGarbageAndParts(t *testing.T) {
 	h.expect(h.rebuild(p, false), nil, merged, c, d)
 }
 
-func TestSalvageNamesLostOffsets(t *testing.T) {
+func TestRebuildReportsLostOffsets(t *testing.T) {
 	h := newHistory(t)
 	a, b := h.uploadObject(0, 1), h.uploadObject(2, 3)
 	h.catalog(a, b)
@@ -197,7 +197,7 @@ func TestSalvageNamesLostOffsets(t *testing.T) {
 	}
 }
 
-func TestSalvageBringsNoErasedRecordBack(t *testing.T) {
+func TestRebuildDoesNotResurrectErasedRecords(t *testing.T) {
 	h := newHistory(t)
 	old := []archive.DataObject{h.uploadObject(0), h.uploadObject(1), h.uploadObject(2), h.uploadObject(3)}
 	h.catalog(old...)
@@ -208,7 +208,7 @@ func TestSalvageBringsNoErasedRecordBack(t *testing.T) {
 	h.expect(h.rebuild(p, true), []archive.Range{{Start: 0, End: 3}}, b)
 }
 
-func TestSalvagePassesOverAFailedUploadOfACompactedLog(t *testing.T) {
+func TestRebuildSkipsFailedUploadOfCompactedLog(t *testing.T) {
 	h := newHistory(t)
 	a, b := h.uploadObject(0, 1), h.uploadObject(2, 3)
 	h.catalog(a, b)
@@ -217,7 +217,7 @@ func TestSalvagePassesOverAFailedUploadOfACompactedLog(t *testing.T) {
 	h.expect(h.rebuild(h.catalog(a, b, c), true), nil, a, b, c)
 }
 
-func TestSalvageLetsNoAbandonedRecordStandIn(t *testing.T) {
+func TestRebuildDoesNotSubstituteAbandonedRecords(t *testing.T) {
 	h := newHistory(t)
 	a, abandoned := h.uploadObject(0), h.uploadObject(1)
 	h.catalog(a, abandoned)
@@ -234,7 +234,7 @@ func TestSalvageLetsNoAbandonedRecordStandIn(t *testing.T) {
 	h.expect(h.rebuild(h.catalog(a, b, c), false), []archive.Range{{Start: 1, End: 2}}, a, c)
 }
 
-func TestSalvageLearnsFromTheOriginWhatWasAdopted(t *testing.T) {
+func TestRebuildUsesOriginToFindAdoptedObjects(t *testing.T) {
 	h := newHistory(t)
 	a := h.uploadObject(0)
 	adopted := h.catalog(a)
@@ -247,7 +247,7 @@ func TestSalvageLearnsFromTheOriginWhatWasAdopted(t *testing.T) {
 	h.expect(h.rebuild(h.catalog(a, b, c), false), []archive.Range{{Start: 1, End: 2}}, a, c)
 }
 
-func TestSalvageTakesNothingOfAnArchiveThatAClaimHasReplaced(t *testing.T) {
+func TestRebuildIgnoresArchiveReplacedAfterClaim(t *testing.T) {
 	h := newHistory(t)
 	h.origin = archive.ContinuationOf(2, 1)
 	h.origin.Adopt(h.id, h.catalog(h.uploadObject(0), h.uploadObject(1)))

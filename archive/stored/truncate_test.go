@@ -31,7 +31,7 @@ func (h *history) imageWith(p metadata.ArchivePointer) *metadata.Image {
 	return im
 }
 
-func TestTruncatedArchiveIsTheLogUpToAnyOffset(t *testing.T) {
+func TestTruncatedArchiveMatchesLogAtAnyOffset(t *testing.T) {
 	h := newHistory(t)
 	// Producer 7 aborts a transaction that spans three pieces, and producer 8 leaves one open.
 	var log []batch.Batch

@@ -63,7 +63,7 @@ func (p *pauser) OnFetchRecordUnbuffered(_ *Record, polled bool) {
 func (p *pauser) pause() { p.once.Do(func() { close(p.paused); <-p.resume }) }
 
 // A second process comes and goes while the first one holds polled records, as in a rolling restart.
-func TestPartitionThatLeavesAndReturnsIsStoredOnce(t *testing.T) {
+func TestRevokedAndReassignedPartitionIsStoredOnce(t *testing.T) {
 	const n = 40
 	b := karsttest.Start(t, noRebalanceDelay, karsttest.Topic("in", 4))
 	fill(t, b, n)
@@ -94,7 +94,7 @@ func TestPartitionThatLeavesAndReturnsIsStoredOnce(t *testing.T) {
 }
 
 // The second process has a database of its own, because the first one's transaction locks the fake.
-func TestNoPartitionMovesWhileRecordsAreStored(t *testing.T) {
+func TestNoPartitionIsRevokedWhileRecordsAreStored(t *testing.T) {
 	testkit.Slow(t)
 	b := karsttest.Start(t, noRebalanceDelay, karsttest.Topic("in", 4))
 	fill(t, b, 40)
@@ -115,7 +115,7 @@ func TestNoPartitionMovesWhileRecordsAreStored(t *testing.T) {
 	}
 }
 
-func TestSinkOutlivesBeingDropped(t *testing.T) {
+func TestSinkContinuesAfterRemovalFromTheGroup(t *testing.T) {
 	b := karsttest.Start(t, noRebalanceDelay, karsttest.Topic("in", 1))
 	fill(t, b, 5)
 	f, db := newFakeDB()
@@ -146,7 +146,7 @@ func TestSinkOutlivesBeingDropped(t *testing.T) {
 	}
 }
 
-func TestTableOfADeletedGroupEndsRun(t *testing.T) {
+func TestRunFailsOnStoredGenerationsOfADeletedGroup(t *testing.T) {
 	b := karsttest.Start(t, noRebalanceDelay, karsttest.Topic("in", 1))
 	f, db := newFakeDB()
 	defer func() { _ = db.Close() }()

@@ -106,7 +106,7 @@ func insert(ctx context.Context, tx *sql.Tx, rs []*Record) error {
 }
 
 // The client begins before it is handed to Run: what it is given meanwhile waits for it, and for the table.
-func TestNothingIsClaimedBeforeRun(t *testing.T) {
+func TestPartitionOwnershipIsNotTakenBeforeRun(t *testing.T) {
 	_, db := newFakeDB()
 	defer func() { _ = db.Close() }()
 	s, err := New(Options{Bootstrap: []string{"127.0.0.1:1"}, Topics: []string{"in"}, Group: "sink", DB: db, Handle: insert})

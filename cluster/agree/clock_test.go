@@ -59,7 +59,7 @@ func testWrongClock(t *testing.T, skew time.Duration, when string) {
 	}
 }
 
-func TestOfTwoClocksTheEarlierCounts(t *testing.T) {
+func TestEarlierOfTwoClocksIsUsed(t *testing.T) {
 	r := newTestCluster(t, nil, nil)
 	r.brokers[1].skew = -2 * time.Hour
 	r.pass(time.Minute)
@@ -69,7 +69,7 @@ func TestOfTwoClocksTheEarlierCounts(t *testing.T) {
 	}
 }
 
-func TestAStartAfterALongPauseWaitsForTheClock(t *testing.T) {
+func TestStartupAfterLongDowntimeDelaysExpiry(t *testing.T) {
 	for _, n := range []int{1, 3} {
 		for _, skew := range []time.Duration{time.Hour, year} {
 			r := newTestCluster(t, make([]settings, n)...)
@@ -98,7 +98,7 @@ func TestAStartAfterALongPauseWaitsForTheClock(t *testing.T) {
 	}
 }
 
-func TestEachPauseHasOneWait(t *testing.T) {
+func TestExpiryIsDelayedOncePerDowntime(t *testing.T) {
 	r := newTestCluster(t, nil)
 	b := r.brokers[0]
 	runAfter := func(downtime, skew, want time.Duration) {
@@ -116,7 +116,7 @@ func TestEachPauseHasOneWait(t *testing.T) {
 	runAfter(time.Hour, 0, -time.Hour) // the wrong time is forgotten
 }
 
-func TestAStepIsBelievedAfterADayAndASuspensionAtOnce(t *testing.T) {
+func TestClockJumpIsTrustedAfterADayAndSuspendImmediately(t *testing.T) {
 	r := newTestCluster(t, nil)
 	b, stamp := r.brokers[0], r.now
 	r.now = r.now.Add(8 * time.Hour)
@@ -129,7 +129,7 @@ func TestAStepIsBelievedAfterADayAndASuspensionAtOnce(t *testing.T) {
 	r.wantNow(b, year)
 }
 
-func TestALateAnswerTellsNoTime(t *testing.T) {
+func TestClockInLateResponseIsIgnored(t *testing.T) {
 	r := newTestCluster(t, nil, nil)
 	b, sent, resp := r.brokers[0], r.read(r.brokers[0]), r.brokers[1].StoredMessage(r.read(r.brokers[1]))
 	r.now = r.now.Add(time.Minute)
@@ -137,7 +137,7 @@ func TestALateAnswerTellsNoTime(t *testing.T) {
 	r.wantNow(b, 0)
 }
 
-func TestOnlyRunningTimeAgesAStamp(t *testing.T) {
+func TestDowntimeDoesNotCountTowardsExpiry(t *testing.T) {
 	for name, c := range map[string]struct {
 		brokers, stopped int
 		counts           bool
@@ -164,7 +164,7 @@ func TestOnlyRunningTimeAgesAStamp(t *testing.T) {
 	}
 }
 
-func TestALoneClockThatWasBehindAgesNothing(t *testing.T) {
+func TestCorrectingSlowStandaloneClockExpiresNothing(t *testing.T) {
 	for _, skew := range []time.Duration{-45 * time.Minute, -year} {
 		for _, restarts := range []bool{false, true} {
 			r := newTestCluster(t, nil)
@@ -189,7 +189,7 @@ func TestALoneClockThatWasBehindAgesNothing(t *testing.T) {
 	}
 }
 
-func TestPausesAreBounded(t *testing.T) {
+func TestDowntimeListIsBounded(t *testing.T) {
 	r := newTestCluster(t, nil)
 	stamp := r.now
 	for range 2 * maxDowntimes {

@@ -14,7 +14,7 @@ func asRelease080(r *testCluster, s *State, static settings) {
 	s.reports.set(1, SettingsReport{b.Incarnation, static})
 }
 
-func TestUsesFsyncOnlyIfTheCurrentRunReportsIt(t *testing.T) {
+func TestUsesFsyncOnlyIfCurrentIncarnationReportsIt(t *testing.T) {
 	r := newTestCluster(t, nil, settings{durability: "cache"}, nil)
 	s := r.brokers[2].State
 	want := func(d Defaults, id metadata.BrokerID, fsync bool) {
@@ -34,7 +34,7 @@ func TestUsesFsyncOnlyIfTheCurrentRunReportsIt(t *testing.T) {
 	want(s.Defaults(), 1, true)
 }
 
-func TestUpgradeAloneIsNoDifferenceInDurability(t *testing.T) {
+func TestUpgradeAloneReportsNoDurabilityDifference(t *testing.T) {
 	for value, differences := range map[string]int{"": 0, "cache": 0, "fsync": 1} {
 		upgraded := settings{}
 		if value != "" {

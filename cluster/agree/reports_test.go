@@ -60,7 +60,7 @@ func TestADiscardedReportIsResentUntilTheHashMatches(t *testing.T) {
 	}
 }
 
-func TestAPeersHashIsForgottenWhenItRestarts(t *testing.T) {
+func TestPeerHashIsDiscardedWhenPeerRestarts(t *testing.T) {
 	r := newConvergedCluster(t, aYear, nil, nil)
 	r.stop(r.brokers[0], r.brokers[2])
 	r.brokers[2].stored = Message{}

@@ -12,7 +12,7 @@ import (
 // A plan may take hours, in which producers and other programs fill disks too.
 //
 // No automatic move begins that would fill a disk, and one to a disk that has filled is cancelled.
-func TestADiskThatFillsDuringAPlanGetsNoMore(t *testing.T) {
+func TestDiskThatFillsDuringAPlanGetsNoMoreReplicas(t *testing.T) {
 	w := newSimCluster(t, "----")
 	w.advance(interval + 1)
 	w.other[4] = 8400 * mib // 82 %
@@ -24,7 +24,7 @@ func TestADiskThatFillsDuringAPlanGetsNoMore(t *testing.T) {
 	}
 }
 
-func TestAMoveToADiskThatHasFilledIsGivenUp(t *testing.T) {
+func TestReassignmentToFullDiskIsCancelled(t *testing.T) {
 	w := newSimCluster(t, "----")
 	w.stalled = true
 	w.advance(10)
@@ -34,7 +34,7 @@ func TestAMoveToADiskThatHasFilledIsGivenUp(t *testing.T) {
 	w.wantReplicas(12, 12, 12, 0)
 }
 
-func TestADiskIsNotRelievedAgainOfFilesThatAwaitDeletion(t *testing.T) {
+func TestFilesAwaitingDeletionDoNotTriggerAnotherPlan(t *testing.T) {
 	w := newSimCluster(t, "----")
 	w.advance(120)
 	w.other[1], w.copied = 7900*mib, nil // 86 %
@@ -51,7 +51,7 @@ func TestADiskIsNotRelievedAgainOfFilesThatAwaitDeletion(t *testing.T) {
 	}
 }
 
-func TestADeadBrokersReplicasGoToNoDiskThatIsUnknown(t *testing.T) {
+func TestEvacuationSkipsBrokersWithUnknownDiskUsage(t *testing.T) {
 	w := newSimCluster(t, "-----")
 	w.advance(90)
 	w.silent, w.copied = 5, nil
@@ -67,7 +67,7 @@ func TestADeadBrokersReplicasGoToNoDiskThatIsUnknown(t *testing.T) {
 	}
 }
 
-func TestARunningMoveThatProducersOutrunSaysSo(t *testing.T) {
+func TestStatusReportsReassignmentThatCannotCatchUp(t *testing.T) {
 	w := newSimCluster(t, "----")
 	w.stalled = true
 	w.advance(10)
@@ -81,7 +81,7 @@ func TestARunningMoveThatProducersOutrunSaysSo(t *testing.T) {
 	}
 }
 
-func TestANewControllerSaysThatItWaitsForTheBrokers(t *testing.T) {
+func TestNewControllerReportsThatItWaitsForBrokers(t *testing.T) {
 	w := newSimCluster(t, "----")
 	w.advance(60)
 	w.set("karst.balance.dead.ms", "0")
@@ -94,7 +94,7 @@ func TestANewControllerSaysThatItWaitsForTheBrokers(t *testing.T) {
 }
 
 // The move cannot end, because too few of its target's replicas would be in sync.
-func TestARunningMoveIsRedirectedWhenItsTargetHasADeadBroker(t *testing.T) {
+func TestReassignmentIsRedirectedIfItsTargetIncludesADeadBroker(t *testing.T) {
 	w := newSimCluster(t, "-----")
 	w.set("min.insync.replicas", "3")
 	w.stalled = true
@@ -115,7 +115,7 @@ func TestARunningMoveIsRedirectedWhenItsTargetHasADeadBroker(t *testing.T) {
 	}
 }
 
-func TestABrokerGetsTheRestOfItsShareWhenItsStraysAreGone(t *testing.T) {
+func TestBrokerGetsRemainingReplicasOnceStrayLogsAreDeleted(t *testing.T) {
 	w := newSimCluster(t, "---")
 	w.racks[4], w.other[4] = "", 8<<30-350*mib
 	w.strays = map[metadata.BrokerID]int64{4: 1 << 30}

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-func TestLeftOutSettingsGetWhatANewTopicWould(t *testing.T) {
+func TestAlterConfigsResetsOmittedSettingsToNewTopicValues(t *testing.T) {
 	type values = map[string]string
 	registry := withRegistrySettings(values{backupSetting: "true", "max.message.bytes": "8388608"})
 	compact, unknown := values{cleanupPolicy: "compact"}, WithUnknownPolicy(nil)

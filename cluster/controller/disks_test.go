@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/storage/mark"
 )
 
-func TestBrokerThatCannotWriteLeadsOnlyIfNoOtherCan(t *testing.T) {
+func TestUnwritableBrokerLeadsOnlyAsLastResort(t *testing.T) {
 	fence := func(v View) []metadata.PartitionChange { c, _ := v.Fence(1); return c.Changes }
 	drain := func(v View) []metadata.PartitionChange { c, _, _ := v.Drain(1, true); return c.Changes }
 	for _, c := range []struct {
@@ -46,7 +46,7 @@ func TestBrokerThatCannotWriteLeadsOnlyIfNoOtherCan(t *testing.T) {
 	}
 }
 
-func TestStuckBrokersLeaveOnlyISRsThatAreLargeEnough(t *testing.T) {
+func TestBrokersWithUnwritableMetadataLogLeaveOnlyLargeISRs(t *testing.T) {
 	s := threeBrokers(t)
 	for range 2 {
 		v := s.view()
@@ -76,7 +76,7 @@ func TestNewPartitionsAvoidBrokersThatCannotWrite(t *testing.T) {
 	}
 }
 
-func TestUnservableLogCountsAsAskedAndCannotWin(t *testing.T) {
+func TestUnservableLogCountsAsReportedButIsNotElected(t *testing.T) {
 	s := threeBrokers(t)
 	for _, id := range []string{"id=1", "id=2", "id=3"} {
 		s.line("brokers", []string{id, "life=2"}) // without proof

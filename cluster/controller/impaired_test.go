@@ -49,7 +49,7 @@ func TestELRReplacesALiveLeaderOnlyIfItCannotRejoin(t *testing.T) {
 	}
 }
 
-func TestDrainedBrokerStaysInAnISRWhoseOtherMembersAreCutApart(t *testing.T) {
+func TestDrainedBrokerStaysInISRIfOtherMembersAreDisconnected(t *testing.T) {
 	v := threeBrokers(t).view()
 	v.Impaired.Links = []impair.Link{{A: 2, B: 3, Cause: impair.Unreachable}}
 	drain, _, _ := v.Drain(1, true)
@@ -58,7 +58,7 @@ func TestDrainedBrokerStaysInAnISRWhoseOtherMembersAreCutApart(t *testing.T) {
 	}
 }
 
-func TestMoveAcrossACutGetsALeaderThatReachesTheNewReplica(t *testing.T) {
+func TestReassignmentElectsALeaderThatCanReachTheNewReplica(t *testing.T) {
 	s := threeBrokers(t)
 	s.line("brokers", []string{"id=4"})
 	s.line("decide", []string{"reassign", "topic=t", "to=1,2,4"})

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-func TestNewBrokerIsNotTakenForSilentFromBeforeItWasThere(t *testing.T) {
+func TestHeartbeatTimeoutOfNewBrokerStartsAtRegistration(t *testing.T) {
 	for name, before := range map[string]func(*Liveness, metadata.Member, time.Time){
 		"nothing was heard":  func(*Liveness, metadata.Member, time.Time) {},
 		"gossip was earlier": func(l *Liveness, m metadata.Member, now time.Time) { l.RecordGossip(m, true, now) },

@@ -43,7 +43,7 @@ func (b *livenessFixture) run(d time.Duration, heard ...metadata.BrokerID) ([]Fe
 	return nil, 0
 }
 
-func TestEndOfAProcessCountsAtOnce(t *testing.T) {
+func TestExitedBrokerIsFencedImmediately(t *testing.T) {
 	b := newLivenessFixture()
 	b.run(time.Second, 2, 3, 4)
 	b.RecordExit(metadata.Member{Broker: 3, Incarnation: uuid.UUID{99}}, b.now) // an earlier start of it
@@ -57,7 +57,7 @@ func TestEndOfAProcessCountsAtOnce(t *testing.T) {
 	}
 }
 
-func TestEvidenceFromBeforeTheTermCounts(t *testing.T) {
+func TestExitSeenBeforeTheControllerTermFencesTheBroker(t *testing.T) {
 	b := newLivenessFixture()
 	b.RecordExit(b.member(2), b.now)
 	b.now = b.now.Add(time.Second)
@@ -67,7 +67,7 @@ func TestEvidenceFromBeforeTheTermCounts(t *testing.T) {
 	}
 }
 
-func TestSilenceCountsAfterAWhile(t *testing.T) {
+func TestSilentBrokerIsFencedAfterTimeout(t *testing.T) {
 	b := newLivenessFixture()
 	v, after := b.run(5*time.Second, 2, 4)
 	if len(v) != 1 || v[0] != (FenceDecision{b.member(3), ReasonSilent}) || after < silenceTimeout || after > silenceTimeout+100*time.Millisecond {
@@ -75,8 +75,8 @@ func TestSilenceCountsAfterAWhile(t *testing.T) {
 	}
 }
 
-// TestGossipAloneProvesNothing: who answers lives; gossip only makes silence count sooner.
-func TestGossipAloneProvesNothing(t *testing.T) {
+// TestGossipAloneDoesNotFenceABroker: who answers lives; gossip only makes silence count sooner.
+func TestGossipAloneDoesNotFenceABroker(t *testing.T) {
 	b := newLivenessFixture()
 	b.run(time.Second, 2, 3, 4)
 	for id := metadata.BrokerID(2); id <= 4; id++ {
@@ -96,8 +96,8 @@ func TestGossipAloneProvesNothing(t *testing.T) {
 	}
 }
 
-// TestSeveralAtOnceAreDoubted: then it may be the controller itself that is cut off.
-func TestSeveralAtOnceAreDoubted(t *testing.T) {
+// TestSimultaneousFailuresDelayFencing: then it may be the controller itself that is cut off.
+func TestSimultaneousFailuresDelayFencing(t *testing.T) {
 	b := newLivenessFixture()
 	b.run(time.Second, 2, 3, 4)
 	v, after := b.run(10*time.Second, 4)
@@ -106,8 +106,8 @@ func TestSeveralAtOnceAreDoubted(t *testing.T) {
 	}
 }
 
-// TestOwnStandstillIsNoSilenceOfOthers: a controller that was stopped for half a minute suspects nobody for it.
-func TestOwnStandstillIsNoSilenceOfOthers(t *testing.T) {
+// TestPausedControllerDoesNotFenceOtherBrokers: a controller that was stopped for half a minute suspects nobody for it.
+func TestPausedControllerDoesNotFenceOtherBrokers(t *testing.T) {
 	b := newLivenessFixture()
 	b.RecordResponse(b.member(4), b.now)
 	b.run(time.Second, 2, 3, 4)
@@ -117,8 +117,8 @@ func TestOwnStandstillIsNoSilenceOfOthers(t *testing.T) {
 	}
 }
 
-// TestHangingControllerIsFoundByItsSuccessor: the one after it has asked it all the time.
-func TestHangingControllerIsFoundByItsSuccessor(t *testing.T) {
+// TestHungControllerIsFencedByItsSuccessor: the one after it has asked it all the time.
+func TestHungControllerIsFencedByItsSuccessor(t *testing.T) {
 	b := newLivenessFixture()
 	b.RecordResponse(b.member(4), b.now)
 	b.now = b.now.Add(time.Second)
@@ -129,8 +129,8 @@ func TestHangingControllerIsFoundByItsSuccessor(t *testing.T) {
 	}
 }
 
-// TestFencedBrokerBeginsAnew: what was known of it does not fence it once more when it is back.
-func TestFencedBrokerBeginsAnew(t *testing.T) {
+// TestLivenessStateIsResetAfterFencing: what was known of it does not fence it once more when it is back.
+func TestLivenessStateIsResetAfterFencing(t *testing.T) {
 	b := newLivenessFixture()
 	b.run(silenceTimeout+time.Second, 2, 4)
 	b.RecordExit(b.member(3), b.now)
@@ -145,7 +145,7 @@ func TestFencedBrokerBeginsAnew(t *testing.T) {
 	}
 }
 
-func TestForgetsWhoIsNotRegistered(t *testing.T) {
+func TestStateOfUnregisteredProcessesExpires(t *testing.T) {
 	b := newLivenessFixture()
 	for i := range 1000 {
 		b.RecordHeartbeat(metadata.Member{Broker: 9, Incarnation: uuid.UUID{1, byte(i >> 8), byte(i)}}, b.now)
@@ -156,9 +156,9 @@ func TestForgetsWhoIsNotRegistered(t *testing.T) {
 	}
 }
 
-// TestStarvationBelowTheLimitsFencesNobody: ten minutes on processors that others use up. What brokers say comes up to just
+// TestCPUStarvationBelowTheTimeoutsFencesNoBroker: ten minutes on processors that others use up. What brokers say comes up to just
 // below the limit late, gossip changes its mind, and the controller itself runs rarely and stands still at times.
-func TestStarvationBelowTheLimitsFencesNobody(t *testing.T) {
+func TestCPUStarvationBelowTheTimeoutsFencesNoBroker(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	upTo := func(d time.Duration) time.Duration { return time.Duration(rng.Int64N(int64(d))) }
 	b := newLivenessFixture()
@@ -201,7 +201,7 @@ func TestStarvationBelowTheLimitsFencesNobody(t *testing.T) {
 // former controller. It was not silent, only not asked.
 //
 // A broker is not fenced for being busy, or for heartbeats that nobody sent.
-func TestFormerControllerIsNotFencedForWhatNobodyAsked(t *testing.T) {
+func TestFormerControllerIsNotFencedWhileNotPolled(t *testing.T) {
 	for name, meanwhile := range map[string]func(*livenessFixture){
 		"a pause before the term": func(b *livenessFixture) { b.now = b.now.Add(3 * time.Second) },
 		"a pause between heartbeats": func(b *livenessFixture) {
@@ -226,7 +226,7 @@ func TestFormerControllerIsNotFencedForWhatNobodyAsked(t *testing.T) {
 	}
 }
 
-func TestGossipDoesNotHastenTheEndOfAStalledProcess(t *testing.T) {
+func TestGossipDoesNotShortenTheTimeoutOfAStalledProcess(t *testing.T) {
 	b := newLivenessFixture()
 	b.run(time.Second, 2, 3, 4)
 	b.RecordListening(b.member(3), b.now)
@@ -240,7 +240,7 @@ func TestGossipDoesNotHastenTheEndOfAStalledProcess(t *testing.T) {
 	}
 }
 
-func TestALostRackIsNotDoubted(t *testing.T) {
+func TestRackFailureIsFencedWithoutExtraDelay(t *testing.T) {
 	for name, c := range map[string]struct {
 		racks            string
 		stalled, delayed bool
@@ -266,7 +266,7 @@ func TestALostRackIsNotDoubted(t *testing.T) {
 	}
 }
 
-func TestControllersEarlierStartIsFencedLast(t *testing.T) {
+func TestControllersPreviousIncarnationIsFencedLast(t *testing.T) {
 	b := newLivenessFixture()
 	restarted := b.member(1)
 	restarted.Incarnation[0]++

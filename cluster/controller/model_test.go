@@ -348,9 +348,9 @@ func (w *model) needsOperator(n int32, p *metadata.Partition) bool {
 	return p.Unverified && !slices.ContainsFunc(p.LastKnown, hasRecords) && slices.ContainsFunc(p.Replicas, hasRecords)
 }
 
-// TestEligibleReplicasHaveEverything lets brokers fail in all ways while the controller decides, also on old images: whoever
+// TestISRAndELRHaveAllCommittedRecords lets brokers fail in all ways while the controller decides, also on old images: whoever
 // is in ISR or ELR has all that was committed, somebody always is, and in the end somebody leads.
-func TestEligibleReplicasHaveEverything(t *testing.T) {
+func TestISRAndELRHaveAllCommittedRecords(t *testing.T) {
 	seen := map[string]int{}
 	rapid.Check(t, func(t *rapid.T) {
 		w := newModel(t)

@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-func TestWholeRoundsOfPartitionsLoadAllBrokersAlike(t *testing.T) {
+func TestMultipleOfBrokerCountIsAssignedEvenly(t *testing.T) {
 	const brokers, factor = 6, 3
 	s := &script{t: t, im: metadata.Empty()}
 	for id := range brokers {

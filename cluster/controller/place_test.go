@@ -22,7 +22,7 @@ func placementView(t *testing.T, racks, states string) View {
 }
 
 // An unused rack gets a replica on a dead broker only if the partition can still be written.
-func TestNewPartitionsCanBeWrittenBeforeTheyAreSpread(t *testing.T) {
+func TestAssignmentPrefersMinISROverRackSpread(t *testing.T) {
 	for name, c := range map[string]struct {
 		racks, states, minISR string
 		want                  string // the racks of each partition's replicas
@@ -67,7 +67,7 @@ func TestNewPartitionsCanBeWrittenBeforeTheyAreSpread(t *testing.T) {
 	}
 }
 
-func TestAddedReplicasGoLastToBrokersThatCannotWrite(t *testing.T) {
+func TestAddedReplicasUseUnwritableBrokersLast(t *testing.T) {
 	got := placementView(t, "abaa", ".i..").addSpareReplicas([]metadata.BrokerID{1}, 4, map[metadata.BrokerID]int{})
 	if !slices.Equal(got, []metadata.BrokerID{1, 3, 4, 2}) {
 		t.Errorf("the replicas are %v", got)

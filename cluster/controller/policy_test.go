@@ -82,7 +82,7 @@ func TestEffectiveRetentionOfAProtectedTopicCannotShrink(t *testing.T) {
 	}
 }
 
-func TestLastBrokerWithTheLongerDefaultCannotShortenIt(t *testing.T) {
+func TestLastBrokerWithLongerDefaultRetentionCannotShortenIt(t *testing.T) {
 	s := policyScript(t, "create name=t", "static karst.topic.protected=t")
 	for peer, want := range map[string]string{"168": "", "24": "retention.ms"} {
 		v := s.view()
@@ -105,7 +105,7 @@ func TestInternalAndRepartitionTopicsCanBeTrimmed(t *testing.T) {
 	}
 }
 
-func TestNewTopicsFollowTheLimits(t *testing.T) {
+func TestNewTopicsRespectPolicyLimits(t *testing.T) {
 	v := policyScript(t, "create name=old partitions=20 rf=1",
 		"static karst.topic.min.replication.factor=2 karst.topic.max.partitions=4").view()
 	v.Defaults = config.Topics{NumPartitions: 8, ReplicationFactor: 1}

@@ -9,7 +9,7 @@ import (
 )
 
 // Broker 1 was alone in sync, and is back without proof.
-func TestIntactReplicaLeadsBeforeAMarkedOne(t *testing.T) {
+func TestIntactLogIsElectedOverMarkedLog(t *testing.T) {
 	const waits = metadata.NoBroker
 	older, intact := LogEnd{End: 100, Causes: mark.OlderDisk}, LogEnd{End: 1000}
 	repaired, missing := LogEnd{End: 1000, Causes: mark.Repaired, FirstHole: 50},
@@ -82,7 +82,7 @@ func TestRecoveryDoesNotTrustTheCurrentMinISR(t *testing.T) {
 }
 
 // All three logs were damaged. Broker 1 noticed first, and began to copy its log again.
-func TestEmptiedReplicaDoesNotLeadBeforeDamagedOnes(t *testing.T) {
+func TestEmptiedReplicaIsNotElectedOverCorruptOnes(t *testing.T) {
 	for corrupt, leads := range map[LogEnd]bool{
 		{Unservable: true}: false,
 		{Unservable: true, BeforeCorruption: true, End: 10}: false,

@@ -86,7 +86,7 @@ func TestFencingARackCopiesEachTopicOnce(t *testing.T) {
 	}
 }
 
-func TestFenceAllSkipsOutdatedVerdicts(t *testing.T) {
+func TestFenceAllSkipsStaleDecisions(t *testing.T) {
 	v := threeRacks(t, 9, 1, 9)
 	decisions := silentDecisions(v, 3, 6, 9)
 	decisions[0].Member.Incarnation[1]++

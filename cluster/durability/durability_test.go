@@ -48,7 +48,7 @@ func (c *cluster) wantSynced(topic string, want bool) {
 
 func durability(value string) map[string]string { return map[string]string{"karst.durability": value} }
 
-func TestOnlyTheDefaultsOfLeadersCount(t *testing.T) {
+func TestOnlyLeadersDefaultsAffectSyncedTopics(t *testing.T) {
 	c := newCluster(t, Topics{})
 	c.cached[3] = true
 	c.create("a", nil, 2, 1, 3)
@@ -75,7 +75,7 @@ func TestTopicIsSyncedOnlySinceItsChangeToFsync(t *testing.T) {
 	}
 }
 
-func TestClaim(t *testing.T) {
+func TestRestrictRegistration(t *testing.T) {
 	only := func(byDefault bool, topic string) Topics {
 		return Topics{byDefault, map[string]bool{topic: !byDefault}}
 	}

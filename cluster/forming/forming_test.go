@@ -210,9 +210,9 @@ func (p peers) Join(_ context.Context, addr string, q JoinRequest) (JoinResponse
 	return p.join(addr, q)
 }
 
-// TestOneClusterHoweverTheyStart lets brokers start in any order, crash and lose messages while they form a cluster of the
+// TestExactlyOneClusterFormsInAnyStartOrder lets brokers start in any order, crash and lose messages while they form a cluster of the
 // size that all expect, with more of them than that.
-func TestOneClusterHoweverTheyStart(t *testing.T) {
+func TestExactlyOneClusterFormsInAnyStartOrder(t *testing.T) {
 	seeds := 150
 	if testing.Short() {
 		seeds = 30
@@ -275,7 +275,7 @@ func race(t *testing.T, seed uint64) {
 	}
 }
 
-func TestDecisions(t *testing.T) {
+func TestNextStep(t *testing.T) {
 	me := Membership{Directory: id(5), Node: metadata.NoBroker}
 	other := func(dir byte, m gossip.Meta) gossip.Member {
 		m.Directory = id(dir)
@@ -343,7 +343,7 @@ func TestDecisions(t *testing.T) {
 	}
 }
 
-func TestIDsAreAllottedWhereNoneIsGiven(t *testing.T) {
+func TestBrokersWithoutIDAreAssignedOne(t *testing.T) {
 	got := assignBrokerIDs([]Candidate{
 		{Directory: id(1), Node: 2},
 		{Directory: id(2), Node: -1},
@@ -355,7 +355,7 @@ func TestIDsAreAllottedWhereNoneIsGiven(t *testing.T) {
 	}
 }
 
-func TestPromiseIsGivenOnce(t *testing.T) {
+func TestBrokerPromisesOnlyOneCluster(t *testing.T) {
 	f, err := New(Options{FS: vfs.NewMem(1), Dir: "/d", Join: JoinOptions{Node: -1, Expect: 2, Addr: "me"}})
 	if err != nil {
 		t.Fatal(err)
@@ -400,7 +400,7 @@ func TestPromiseSurvivesEveryCrash(t *testing.T) {
 	}
 }
 
-func TestDataOfAnotherIDIsRefused(t *testing.T) {
+func TestDataDirectoryOfAnotherBrokerIsRejected(t *testing.T) {
 	mem := vfs.NewMem(1)
 	f, err := New(Options{FS: mem, Dir: "/d", Join: JoinOptions{Node: 4}})
 	if err != nil {
@@ -417,7 +417,7 @@ func TestDataOfAnotherIDIsRefused(t *testing.T) {
 	}
 }
 
-func FuzzRecord(f *testing.F) {
+func FuzzDecodeMembership(f *testing.F) {
 	full := Membership{
 		Directory: id(1), ClusterID: id(2), Node: 3, HasSeenLog: true,
 		Promise: &Promise{ClusterID: id(2), Initiator: id(1), Members: []Candidate{{Directory: id(1), Node: 3, Addr: "a:1"}}},
@@ -443,7 +443,7 @@ func FuzzRecord(f *testing.F) {
 	})
 }
 
-func TestFoundersVoteByRack(t *testing.T) {
+func TestInitialVotersAreChosenByRack(t *testing.T) {
 	for name, c := range map[string]struct {
 		racks  string // of the brokers from 1 on; a dash is none
 		onlyID int    // if set, no other broker is given its id

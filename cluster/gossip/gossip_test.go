@@ -101,7 +101,7 @@ func startWith(t *testing.T, o Options, prepare func(*Gossip)) *running {
 	return r
 }
 
-func TestMembersFindEachOtherAndLearnWhatChanges(t *testing.T) {
+func TestMembersDiscoverEachOtherAndReceiveUpdates(t *testing.T) {
 	cluster := newID(t)
 	a := start(t, Options{Meta: Meta{ClusterID: cluster, Broker: 1, ClusterAddr: "a:9093"}})
 	b := start(t, Options{Meta: Meta{Broker: NoBroker, ClusterAddr: "b:9093", Expect: 3}})
@@ -123,8 +123,8 @@ func TestMembersFindEachOtherAndLearnWhatChanges(t *testing.T) {
 	}
 }
 
-// TestNewsOfAMemberGoesOutAtOnce: it waits for no tick of the library.
-func TestNewsOfAMemberGoesOutAtOnce(t *testing.T) {
+// TestMetadataUpdateIsBroadcastImmediately: it waits for no tick of the library.
+func TestMetadataUpdateIsBroadcastImmediately(t *testing.T) {
 	never := func(g *Gossip) {
 		g.tune = func(c *memberlist.Config) { c.GossipInterval, c.ProbeInterval, c.PushPullInterval = 0, time.Hour, 0 }
 	}
@@ -142,7 +142,7 @@ func TestNewsOfAMemberGoesOutAtOnce(t *testing.T) {
 	})
 }
 
-func TestMemberThatFallsSilentIsDeclaredDead(t *testing.T) {
+func TestUnresponsiveMemberIsDeclaredDead(t *testing.T) {
 	a := start(t, Options{Meta: Meta{Broker: 1}})
 	b := start(t, Options{Meta: Meta{Broker: 2}})
 	if _, err := b.Join(t.Context(), []string{a.Addr()}); err != nil {
@@ -153,7 +153,7 @@ func TestMemberThatFallsSilentIsDeclaredDead(t *testing.T) {
 	testkit.Eventually(t, "b is declared dead", func() bool { return a.events.has("2 dead") })
 }
 
-func TestBrokerComesBackAtAnotherAddressAtOnce(t *testing.T) {
+func TestBrokerRejoinsImmediatelyAtNewAddress(t *testing.T) {
 	a := start(t, Options{Meta: Meta{Broker: 1}})
 	b := start(t, Options{Meta: Meta{Broker: 2}})
 	if _, err := b.Join(t.Context(), []string{a.Addr()}); err != nil {
@@ -194,7 +194,7 @@ func TestTwoClustersDoNotMerge(t *testing.T) {
 	}
 }
 
-func TestOtherLabelsAndKeysAreNotHeard(t *testing.T) {
+func TestMembersWithOtherLabelOrKeyAreIgnored(t *testing.T) {
 	a := start(t, Options{Meta: Meta{Broker: 1}, Keys: [][]byte{[]byte("0123456789abcdef")}})
 	for name, o := range map[string]Options{
 		"another name":   {Label: "other", Keys: a.o.Keys},
@@ -232,7 +232,7 @@ func TestMissingBrokersAreDialledAgain(t *testing.T) {
 	<-asked
 }
 
-func TestLongestMetadataFits(t *testing.T) {
+func TestLargestMetadataFitsSizeLimit(t *testing.T) {
 	m := Meta{
 		ClusterID: newID(t), Broker: 1<<31 - 1, Incarnation: newID(t), Directory: newID(t), Expect: 1<<31 - 1, Leaving: true,
 		ClusterAddr: strings.Repeat("a", 253) + ":65535",

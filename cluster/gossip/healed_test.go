@@ -115,9 +115,9 @@ func (b *brokers) missing(known []Member) (addrs []string) {
 	return addrs
 }
 
-// TestHealedCutHealsGossip: a cut outlasts the time for which the dead are remembered. Afterwards nobody would dial them
+// TestGossipRecoversAfterNetworkPartition: a cut outlasts the time for which the dead are remembered. Afterwards nobody would dial them
 // again, if those that should be there were not.
-func TestHealedCutHealsGossip(t *testing.T) {
+func TestGossipRecoversAfterNetworkPartition(t *testing.T) {
 	testkit.Slow(t)
 	all := &brokers{addrs: map[int32]string{}}
 	var members []*running

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestKeysChangeWhileGossipRuns(t *testing.T) {
+func TestKeysCanBeRotatedWithoutRestart(t *testing.T) {
 	old, renewed := bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 32)
 	with := func(id int32, keys ...[]byte) *running {
 		return start(t, Options{BindAddr: "127.0.0.1:0", Meta: Meta{Broker: id}, Keys: keys})

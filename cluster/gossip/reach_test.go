@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-func TestOnlyAnOpenPortIsReached(t *testing.T) {
+func TestCanReachRequiresOpenTCPPort(t *testing.T) {
 	a, b := start(t, Options{Meta: Meta{Broker: 1}}), start(t, Options{Meta: Meta{Broker: 2}})
 	if a.CanReach(t.Context(), 2) {
 		t.Error("a broker that was never seen is reached")

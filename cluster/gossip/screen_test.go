@@ -16,7 +16,7 @@ type recorded struct {
 
 func (r recorded) Read(b []byte) (int, error) { return r.bytes.Read(b) }
 
-func TestStreamsThatCostMoreThanTheirSizeAreRefused(t *testing.T) {
+func TestStreamsThatCouldExhaustMemoryAreRejected(t *testing.T) {
 	exchange := func(nodes, state int) []byte {
 		b := bytes.NewBuffer([]byte{labelMessage, 1, 'k', pushPullMessage})
 		codec.NewEncoder(b, new(codec.MsgpackHandle)).MustEncode(map[string]any{
@@ -42,7 +42,7 @@ func TestStreamsThatCostMoreThanTheirSizeAreRefused(t *testing.T) {
 	}
 }
 
-func TestPacketsThatCostMoreThanTheirSizeAreDropped(t *testing.T) {
+func TestCompressedAndOversizedPacketsAreDropped(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		packet []byte

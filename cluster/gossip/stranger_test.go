@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-func TestNewBrokerEndsAtAStrangerWithoutAPanic(t *testing.T) {
+func TestNewBrokerFailsCleanlyOnForeignCluster(t *testing.T) {
 	outsider := start(t, Options{Meta: Meta{ClusterID: newID(t), Broker: 1}})
 	g, err := New(Options{
 		BindAddr: "127.0.0.1:0", Label: "karst", Meta: Meta{ClusterID: newID(t), Broker: 1},
@@ -23,7 +23,7 @@ func TestNewBrokerEndsAtAStrangerWithoutAPanic(t *testing.T) {
 	g.Leave()
 }
 
-func TestStrangerThatDialsInIsNotBlamedOnAJoinAddress(t *testing.T) {
+func TestIncomingForeignClusterIsNotAttributedToJoinAddress(t *testing.T) {
 	g := start(t, Options{Meta: Meta{ClusterID: newID(t), Broker: 1}})
 	outsider := start(t, Options{Meta: Meta{ClusterID: newID(t), Broker: 1}})
 	if _, err := outsider.Join(t.Context(), []string{g.Addr()}); !errors.As(err, new(*ForeignClusterError)) {
@@ -40,7 +40,7 @@ func TestStrangerThatDialsInIsNotBlamedOnAJoinAddress(t *testing.T) {
 	}
 }
 
-func TestRegisteredBrokerReportsAStrangerUntilItIsGone(t *testing.T) {
+func TestRegisteredBrokerReportsForeignClusterWhilePresent(t *testing.T) {
 	outsider := start(t, Options{Meta: Meta{ClusterID: newID(t), Broker: 1}})
 	addr := outsider.Addr()
 	g := start(t, Options{
@@ -52,7 +52,7 @@ func TestRegisteredBrokerReportsAStrangerUntilItIsGone(t *testing.T) {
 	testkit.Eventually(t, "the report ends", func() bool { return len(g.ForeignClusters()) == 0 })
 }
 
-func TestBothSidesKeepReportingEachOther(t *testing.T) {
+func TestForeignClustersKeepReportingEachOther(t *testing.T) {
 	outsider := start(t, Options{Meta: Meta{ClusterID: newID(t), Broker: 1}})
 	own := newID(t)
 	g := start(t, Options{Meta: Meta{ClusterID: own, Broker: 1}})

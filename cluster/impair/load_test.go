@@ -37,7 +37,7 @@ func (r *testCluster) feed(w writes) {
 	}
 }
 
-func TestDiskThatWorksOffItsLoadIsNotSlow(t *testing.T) {
+func TestBusyDiskIsNotReportedAsSlow(t *testing.T) {
 	for name, w := range map[string]writes{
 		"a backlog":                  {bulk: 1800, arrives: 60, disk: 20, backlog: true},
 		"a burst":                    {bulk: 1800, arrives: 900, disk: 20},
@@ -56,7 +56,7 @@ func TestDiskThatWorksOffItsLoadIsNotSlow(t *testing.T) {
 	}
 }
 
-func TestDiskThatCrawlsIsSlowDespiteItsUnsyncedRecords(t *testing.T) {
+func TestSlowDiskIsDetectedDespiteUnsyncedRecords(t *testing.T) {
 	for within, w := range map[time.Duration]writes{
 		15 * time.Second: {steady: 50, disk: 20},
 		time.Minute:      {bulk: 300, arrives: 100, disk: 1, backlog: true},
@@ -69,7 +69,7 @@ func TestDiskThatCrawlsIsSlowDespiteItsUnsyncedRecords(t *testing.T) {
 	}
 }
 
-func TestBrokerThatCatchesUpAfterACutIsNotBlamedForItsDisk(t *testing.T) {
+func TestCatchUpAfterDisconnectionIsNotReportedAsSlowDisk(t *testing.T) {
 	r := newTestCluster(t, "abc")
 	r.faults = closedPort(2)
 	r.expect(10*time.Second, "2 unreachable")

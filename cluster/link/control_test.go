@@ -8,7 +8,7 @@ import (
 
 // Who waits for a dial may come to look at its outcome only when the connection has broken again and another caller dials
 // anew: there is neither a connection nor an error then, but still something to wait for.
-func TestWhoWaitsForADialIsNotLeftWithoutAConnection(t *testing.T) {
+func TestDialWaiterRetriesIfConnectionBreaksImmediately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &controlConn{to: 2}
 		first, second := make(chan struct{}), make(chan struct{})

@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// FuzzGreeting: bytes of a stranger are a greeting or an error, and a greeting is written as it was read.
-func FuzzGreeting(f *testing.F) {
+// FuzzHandshake: bytes of a stranger are a greeting or an error, and a greeting is written as it was read.
+func FuzzHandshake(f *testing.F) {
 	full := handshakeMessage{identity: Identity{ClusterID: cluster, Broker: 3, Incarnation: uuid.UUID{1, 2}, Generation: 7}, rejected: true, reason: "two clusters"}
 	f.Add(full.append(nil))
 	f.Add(handshakeMessage{}.append(nil))
@@ -28,8 +28,8 @@ func FuzzGreeting(f *testing.F) {
 	})
 }
 
-// FuzzAnswer: whatever a peer answers, reading it ends in an answer or an error, in memory that arrives.
-func FuzzAnswer(f *testing.F) {
+// FuzzResponse: whatever a peer answers, reading it ends in an answer or an error, in memory that arrives.
+func FuzzResponse(f *testing.F) {
 	resp := kmsg.NewPtrFindCoordinatorResponse()
 	resp.SetVersion(3)
 	resp.Host = "h"

@@ -177,8 +177,8 @@ func counter(t testing.TB, g prometheus.Gatherer, name string) float64 {
 	return -1
 }
 
-// TestAnAnswerThatWaitsHoldsUpNobodyElse: calls that gave up leave nothing behind, and a client's connection is its own.
-func TestAnAnswerThatWaitsHoldsUpNobodyElse(t *testing.T) {
+// TestPendingResponseDoesNotBlockOtherConnections: calls that gave up leave nothing behind, and a client's connection is its own.
+func TestPendingResponseDoesNotBlockOtherConnections(t *testing.T) {
 	w := &testNetwork{}
 	a, b := w.start(t, setup{id: 1}), w.start(t, setup{id: 2})
 	slow := kmsg.NewPtrFindCoordinatorRequest()
@@ -225,8 +225,8 @@ func (l *Transport) waiting(id metadata.BrokerID) int {
 	return len(p.mu.waiting)
 }
 
-// TestClientBeginsAnewAfterAnError: a call that was cut off costs the connection, not the client.
-func TestClientBeginsAnewAfterAnError(t *testing.T) {
+// TestClientReconnectsAfterError: a call that was cut off costs the connection, not the client.
+func TestClientReconnectsAfterError(t *testing.T) {
 	w := &testNetwork{}
 	a, b := w.start(t, setup{id: 1}), w.start(t, setup{id: 2})
 	client := a.Client(2)
@@ -255,7 +255,7 @@ func TestClientBeginsAnewAfterAnError(t *testing.T) {
 	}
 }
 
-func TestCloseEndsAClientsCall(t *testing.T) {
+func TestCloseFailsPendingClientCall(t *testing.T) {
 	w := &testNetwork{}
 	a := w.start(t, setup{id: 1})
 	w.start(t, setup{id: 2})
@@ -280,7 +280,7 @@ func (c *Client) connection() net.Conn {
 	return c.mu.conn
 }
 
-func TestForeignersAreRefused(t *testing.T) {
+func TestIncompatiblePeersAreRejected(t *testing.T) {
 	w := &testNetwork{}
 	a := w.start(t, setup{id: 1})
 	var notified []string
@@ -337,7 +337,7 @@ func mustAddr(t testing.TB, w *testNetwork, id metadata.BrokerID) string {
 	return a
 }
 
-func TestAnotherBrokerAnswers(t *testing.T) {
+func TestWrongBrokerAtAddressIsDetected(t *testing.T) {
 	w := &testNetwork{}
 	a := w.start(t, setup{id: 1})
 	w.start(t, setup{id: 2})
@@ -359,8 +359,8 @@ func processExits(n *node) chan Identity {
 	return notified
 }
 
-// TestDeathIsSeen: the connection breaks and the port refuses.
-func TestDeathIsSeen(t *testing.T) {
+// TestProcessExitIsDetected: the connection breaks and the port refuses.
+func TestProcessExitIsDetected(t *testing.T) {
 	w := &testNetwork{}
 	a, b := w.start(t, setup{id: 1}), w.start(t, setup{id: 2})
 	notified := processExits(a)
@@ -396,9 +396,9 @@ func TestDeathIsSeen(t *testing.T) {
 	}
 }
 
-// TestDeathRightAfterAnAnswerIsSeen: a process whose connections are closed already answers once more, before its port
+// TestProcessExitRightAfterHandshakeIsDetected: a process whose connections are closed already answers once more, before its port
 // refuses and any other connection to it is there.
-func TestDeathRightAfterAnAnswerIsSeen(t *testing.T) {
+func TestProcessExitRightAfterHandshakeIsDetected(t *testing.T) {
 	w := &testNetwork{}
 	a := w.start(t, setup{id: 1})
 	notified := processExits(a)
@@ -439,8 +439,8 @@ func TestDeathRightAfterAnAnswerIsSeen(t *testing.T) {
 	}
 }
 
-// TestAnotherProcessOnThePortIsADeath: a restart that was too fast to be refused.
-func TestAnotherProcessOnThePortIsADeath(t *testing.T) {
+// TestNewIncarnationOnPortCountsAsProcessExit: a restart that was too fast to be refused.
+func TestNewIncarnationOnPortCountsAsProcessExit(t *testing.T) {
 	w := &testNetwork{}
 	a, b := w.start(t, setup{id: 1}), w.start(t, setup{id: 2})
 	notified := processExits(a)
@@ -457,8 +457,8 @@ func TestAnotherProcessOnThePortIsADeath(t *testing.T) {
 	}
 }
 
-// TestABrokenConnectionAloneIsNoDeath: the process answers.
-func TestABrokenConnectionAloneIsNoDeath(t *testing.T) {
+// TestBrokenConnectionAloneIsNotProcessExit: the process answers.
+func TestBrokenConnectionAloneIsNotProcessExit(t *testing.T) {
 	w := &testNetwork{}
 	a := w.start(t, setup{id: 1})
 	w.start(t, setup{id: 2})
@@ -489,8 +489,8 @@ func TestABrokenConnectionAloneIsNoDeath(t *testing.T) {
 	}
 }
 
-// TestSilenceIsNoDeath: a port that takes connections and says nothing costs the dialer its patience and is no evidence.
-func TestSilenceIsNoDeath(t *testing.T) {
+// TestUnresponsivePortIsNotProcessExit: a port that takes connections and says nothing costs the dialer its patience and is no evidence.
+func TestUnresponsivePortIsNotProcessExit(t *testing.T) {
 	w := &testNetwork{}
 	a := w.start(t, setup{id: 1})
 	notified := processExits(a)
@@ -513,8 +513,8 @@ func TestSilenceIsNoDeath(t *testing.T) {
 	}
 }
 
-// TestStreamsOfAKindGoToItsListener: bytes behind the greeting are all there.
-func TestStreamsOfAKindGoToItsListener(t *testing.T) {
+// TestStreamsAreDispatchedByKind: bytes behind the greeting are all there.
+func TestStreamsAreDispatchedByKind(t *testing.T) {
 	w := &testNetwork{}
 	a, b := w.start(t, setup{id: 1}), w.start(t, setup{id: 2})
 	c, err := a.Dial(within(t), 2, RaftStream)
@@ -539,8 +539,8 @@ func TestStreamsOfAKindGoToItsListener(t *testing.T) {
 	}
 }
 
-// TestStrangersOnThePort: what is no greeting is cut off, and nobody waits for one for ever.
-func TestStrangersOnThePort(t *testing.T) {
+// TestConnectionsWithoutValidHandshakeAreClosed: what is no greeting is cut off, and nobody waits for one for ever.
+func TestConnectionsWithoutValidHandshakeAreClosed(t *testing.T) {
 	w := &testNetwork{}
 	a := w.start(t, setup{id: 1})
 	for _, input := range []string{"GET / HTTP/1.1\r\n\r\n", "K\xff\xff", "K\x00\x02\x00\x00", "R\x00\x00", "Z"} {
@@ -566,8 +566,8 @@ func TestStrangersOnThePort(t *testing.T) {
 	}
 }
 
-// TestCallsBeyondTheBoundAreRefused: what waits for answers is bounded.
-func TestCallsBeyondTheBoundAreRefused(t *testing.T) {
+// TestCallsBeyondInFlightLimitAreRejected: what waits for answers is bounded.
+func TestCallsBeyondInFlightLimitAreRejected(t *testing.T) {
 	p := &pipelinedConn{to: 2}
 	p.mu.waiting = map[int32]*pendingCall{}
 	for range maxWaiting {

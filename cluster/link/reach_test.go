@@ -49,7 +49,7 @@ func TestEveryAddressOfANameIsDialled(t *testing.T) {
 	})
 }
 
-func TestAFailureIsLoggedOnceItLasts(t *testing.T) {
+func TestOnlyPersistentDialFailureIsLogged(t *testing.T) {
 	var fs dialFailures
 	unknown := &net.DNSError{Name: "k2", IsNotFound: true}
 	for _, step := range []struct {
@@ -71,7 +71,7 @@ func TestAFailureIsLoggedOnceItLasts(t *testing.T) {
 	}
 }
 
-func TestRecheckEndsConnectionsOfADroppedAuthority(t *testing.T) {
+func TestRecheckClosesConnectionsOfRemovedCA(t *testing.T) {
 	w, old, renewed := &testNetwork{}, newTestCA(t), newTestCA(t)
 	both := func(own *testCA) func() *tls.Config {
 		c := own.config(t)()
@@ -140,7 +140,7 @@ func TestTheAddressFromGossipIsDialledWhenANameIsStale(t *testing.T) {
 
 // A refusal proves that a process has exited, and gossip may run on a network without the cluster
 // port.
-func TestTheAddressFromGossipNeitherGivesNorHidesARefusal(t *testing.T) {
+func TestFallbackAddressDoesNotAffectExitDetection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for name, gossip := range map[string]string{"unreachable": "refuses", "refuses": "silent"} {
 			ctx, cancel := context.WithTimeout(t.Context(), handshakeTimeout)
@@ -154,7 +154,7 @@ func TestTheAddressFromGossipNeitherGivesNorHidesARefusal(t *testing.T) {
 }
 
 // Two brokers have swapped their addresses, and the one that answers is still starting.
-func TestProcessThatHasNoIDYetIsNotTakenForABroker(t *testing.T) {
+func TestProcessWithoutIDIsNotMistakenForBroker(t *testing.T) {
 	var w testNetwork
 	a := w.start(t, setup{id: 1})
 	w.start(t, setup{id: 2, options: Options{Identity: func() Identity { return Identity{Broker: -1} }}})

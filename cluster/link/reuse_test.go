@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit/reuse"
 )
 
-func TestReusedFrameKeepsNothing(t *testing.T) {
+func TestReusedFrameBufferHasNoStaleData(t *testing.T) {
 	reuse.Check(t, func(t *rapid.T) []byte {
 		body := rapid.SliceOfN(rapid.Byte(), 4, 99).Draw(t, "body")
 		return reuse.MaybeCorrupt(t, append(binary.BigEndian.AppendUint32(nil, uint32(len(body))), body...))

@@ -30,7 +30,7 @@ func dropAllPackets(t *testing.T, c syscall.Conn) {
 	}
 }
 
-func TestStreamsEndWithAVanishedPeerButNotWithAPausedOne(t *testing.T) {
+func TestStreamsAreResetForDeadPeerButNotPausedPeer(t *testing.T) {
 	testkit.SlowParallel(t)
 	for name, o := range map[string]Options{"plain": {}, "TLS": {TLS: newTestCA(t).config(t)}} {
 		t.Run(name, func(t *testing.T) {
@@ -89,7 +89,7 @@ func TestStreamIsDrainedOnlyWhenThePeerHasAllItsBytes(t *testing.T) {
 	testkit.Eventually(t, "the stream is drained", stream.Drained)
 }
 
-func TestADialFollowsItsBrokerToANewAddress(t *testing.T) {
+func TestDialSwitchesToNewBrokerAddress(t *testing.T) {
 	w := &testNetwork{}
 	var plain net.ListenConfig
 	plain.SetMultipathTCP(false) // such a listener takes no filter
@@ -110,7 +110,7 @@ func TestADialFollowsItsBrokerToANewAddress(t *testing.T) {
 	streamBetween(t, a, moved)
 }
 
-func TestAnOutdatedNameThatLeadsToAnotherBrokerIsPassedOver(t *testing.T) {
+func TestStaleNameThatResolvesToAnotherBrokerIsSkipped(t *testing.T) {
 	testkit.NeedsLoopbackHosts(t)
 	w := &testNetwork{}
 	a := w.start(t, setup{id: 1, options: Options{Locate: func(string) string { return "127.0.0.2" }}})

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-func TestOnlyAPeerThatAcknowledgesNothingIsLost(t *testing.T) {
+func TestPeerIsDeadOnlyWithoutTCPAcknowledgements(t *testing.T) {
 	type d = time.Duration
 	for name, c := range map[string]struct {
 		at   func(d) sendState

@@ -103,7 +103,7 @@ func TestMutualTLS(t *testing.T) {
 }
 
 // Neighbouring steps of a rolling change talk to each other. A bad certificate is no reason to fall back to plain text.
-func TestAllowPlainBridgesOffAndRequire(t *testing.T) {
+func TestAllowPlainPermitsRollingTLSChange(t *testing.T) {
 	w, ours := &testNetwork{}, newTestCA(t)
 	off := w.start(t, setup{id: 1})
 	allow := w.start(t, setup{id: 2, options: Options{TLS: ours.config(t), AllowPlain: true}})

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-func TestUrgentCallPassesASlowOne(t *testing.T) {
+func TestUrgentCallIsNotBlockedBySlowCall(t *testing.T) {
 	w := &testNetwork{}
 	a, _ := w.start(t, setup{id: 1}), w.start(t, setup{id: 2})
 	if _, err := a.Call(within(t), 2, beat(1)); err != nil {
@@ -26,7 +26,7 @@ func TestUrgentCallPassesASlowOne(t *testing.T) {
 	}
 }
 
-func TestPortOfAStalledProcessListens(t *testing.T) {
+func TestStalledProcessIsStillListening(t *testing.T) {
 	w := &testNetwork{}
 	a := w.start(t, setup{id: 1})
 	port, err := net.Listen("tcp", "127.0.0.1:0") // nobody accepts

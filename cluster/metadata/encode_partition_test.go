@@ -36,7 +36,7 @@ func similarChanges(n int) []PartitionChange {
 }
 
 // Releases read and write changes with the generated code alone.
-func TestChangesHaveTheBytesOfTheGeneratedCode(t *testing.T) {
+func TestPartitionChangeEncodingMatchesGeneratedCode(t *testing.T) {
 	changes := similarChanges(2000)
 	encoded := changesToProto(changes)
 	reordered := make([][]byte, len(changes))
@@ -58,7 +58,7 @@ func TestChangesHaveTheBytesOfTheGeneratedCode(t *testing.T) {
 	}
 }
 
-func TestDamagedChangeIsRefusedAfterASoundOne(t *testing.T) {
+func TestCorruptChangeIsRejectedAfterAValidOne(t *testing.T) {
 	sound := changesToProto([]PartitionChange{{Partition: 300, Leader: 1}})[0]
 	for name, corrupt := range map[string][]byte{
 		"no topic id": sound[18:], "cut in the topic id": sound[:9], "cut in a number": sound[:20],
@@ -71,7 +71,7 @@ func TestDamagedChangeIsRefusedAfterASoundOne(t *testing.T) {
 	}
 }
 
-func TestCodingOfAFailoverAllocatesOnceForEachChange(t *testing.T) {
+func TestFailoverCodecAllocatesOncePerChange(t *testing.T) {
 	const n = 1000
 	c := FenceBroker{ID: 1, Changes: slices.Repeat(similarChanges(100)[96:], n/4)}
 	allocs := testing.AllocsPerRun(1, func() {

@@ -67,7 +67,7 @@ func (r *txnFixture) want(partition int32, want ...TxnDecision) {
 	}
 }
 
-func TestDecisionsAreKeptInRunsUntilReleased(t *testing.T) {
+func TestTxnDecisionsAreMergedAndKeptUntilReleased(t *testing.T) {
 	r := newTxnFixture(t)
 	first := TxnDecision{ProducerID: 7, Outcome: OutcomeCommit, Revision: r.run(true, 0, 0, 2)}
 	second := TxnDecision{ProducerID: 7, Outcome: OutcomeCommit, Revision: r.run(true, 0, 0, 1)}
@@ -102,7 +102,7 @@ func TestDecisionsAreKeptInRunsUntilReleased(t *testing.T) {
 	}
 }
 
-func TestKeptDecisionsAreBounded(t *testing.T) {
+func TestUnsyncedDecisionsAreBounded(t *testing.T) {
 	r := newTxnFixture(t)
 	for i := range maxUnsyncedDecisions + 5 {
 		r.run(i%2 == 0, 0, 0)
@@ -115,7 +115,7 @@ func TestKeptDecisionsAreBounded(t *testing.T) {
 	r.want(0)
 }
 
-func TestSnapshotHoldsTheKeptDecisions(t *testing.T) {
+func TestSnapshotIncludesUnsyncedDecisions(t *testing.T) {
 	r := newTxnFixture(t)
 	commit := TxnDecision{ProducerID: 7, Outcome: OutcomeCommit, Revision: r.run(true, 0, 0, 1)}
 	abort := TxnDecision{ProducerID: 7, Epoch: 1, EpochBumped: true, Revision: r.prepare(false, 1, 1)}
@@ -140,7 +140,7 @@ func TestSnapshotHoldsTheKeptDecisions(t *testing.T) {
 }
 
 // The snapshot of an older release does not say in which epoch a prepared transaction wrote.
-func TestPreparedDecisionWithoutALedgerCoversBothEpochs(t *testing.T) {
+func TestPreparedDecisionFromOldSnapshotCoversBothEpochs(t *testing.T) {
 	r := newTxnFixture(t)
 	r.run(true, 1, 0)
 	r.prepare(true, 1, 0)
@@ -149,8 +149,8 @@ func TestPreparedDecisionWithoutALedgerCoversBothEpochs(t *testing.T) {
 	}
 }
 
-// BenchmarkStartWithManyTxns compares the two ways of a start to 50,000 transactional ids.
-func BenchmarkStartWithManyTxns(b *testing.B) {
+// BenchmarkStartupWithManyTxns compares the two ways of a start to 50,000 transactional ids.
+func BenchmarkStartupWithManyTxns(b *testing.B) {
 	replay := func() *Image {
 		r := newTxnFixture(b)
 		for i := range 50_000 {

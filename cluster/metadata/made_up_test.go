@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestMadeUpBrokersAreNoSettings(t *testing.T) {
+func TestPseudoBrokersAreNotListedAsConfigResources(t *testing.T) {
 	im, all := Empty(), Resource{Type: ResourceBroker}
 	var merged Delta
 	for i, c := range []Command{

@@ -59,7 +59,7 @@ func change(topic uuid.UUID) PartitionChange {
 	}
 }
 
-func TestCommandsSurviveTheLog(t *testing.T) {
+func TestCommandsRoundTrip(t *testing.T) {
 	got, err := Decode(Encode(commands()))
 	if err != nil {
 		t.Fatal(err)
@@ -69,7 +69,7 @@ func TestCommandsSurviveTheLog(t *testing.T) {
 	}
 }
 
-func TestEntriesCanBeJoined(t *testing.T) {
+func TestLogEntriesCanBeConcatenated(t *testing.T) {
 	var entry []byte
 	for _, c := range commands() {
 		entry = append(entry, Encode([]Command{c})...)
@@ -79,8 +79,8 @@ func TestEntriesCanBeJoined(t *testing.T) {
 	}
 }
 
-// TestFormatStays holds the bytes of the log and of snapshots: what one release wrote, the next ones must read.
-func TestFormatStays(t *testing.T) {
+// TestStoredFormatIsStable holds the bytes of the log and of snapshots: what one release wrote, the next ones must read.
+func TestStoredFormatIsStable(t *testing.T) {
 	im := Empty()
 	var snapshots bytes.Buffer
 	for i, c := range commands() {
@@ -110,7 +110,7 @@ func TestFormatStays(t *testing.T) {
 	}
 }
 
-func TestNewerEntriesAreNotAppliedInPart(t *testing.T) {
+func TestEntriesWithUnknownFieldsAreRejected(t *testing.T) {
 	entry := Encode([]Command{DeleteTopic{uuid.UUID{1}}})
 	field99 := []byte{0x9a, 0x06, 0x01, 0x00} // unknown field 99, one byte
 	for name, b := range map[string][]byte{
@@ -125,7 +125,7 @@ func TestNewerEntriesAreNotAppliedInPart(t *testing.T) {
 	}
 }
 
-func TestSnapshotIsCheckedToTheLastBit(t *testing.T) {
+func TestAnySnapshotCorruptionIsDetected(t *testing.T) {
 	im := Empty()
 	for i, c := range commands()[:6] {
 		im, _, _ = im.Apply(uint64(i+1), c)
@@ -151,7 +151,7 @@ func TestSnapshotIsCheckedToTheLastBit(t *testing.T) {
 	}
 }
 
-func TestSnapshotWithImpossibleNamesIsRefused(t *testing.T) {
+func TestSnapshotWithInvalidTopicNamesIsRejected(t *testing.T) {
 	im := Empty()
 	im.insertTopic(&Topic{ID: uuid.UUID{1}, Name: "../x"})
 	var b bytes.Buffer
@@ -252,9 +252,9 @@ func checkPartitions(t *rapid.T, im *Image) {
 	}
 }
 
-// TestAnyLogLeadsToOneImage: the running sum is the sum over everything, deltas add up to the difference, snapshots lose
+// TestRandomCommandsApplyDeterministically: the running sum is the sum over everything, deltas add up to the difference, snapshots lose
 // nothing, and a second replay leads to the same.
-func TestAnyLogLeadsToOneImage(t *testing.T) {
+func TestRandomCommandsApplyDeterministically(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		cs := rapid.SliceOfN(rapid.Custom(genCommand), 0, 60).Draw(t, "commands")
 		cut := rapid.IntRange(0, len(cs)).Draw(t, "cut")
@@ -320,7 +320,7 @@ func checkMerged(t *rapid.T, from, to *Image, merged Delta) {
 	}
 }
 
-func TestMergerIsBoundedByWhatChanged(t *testing.T) {
+func TestDeltaMergerSizeIsBoundedByChangedItems(t *testing.T) {
 	var m DeltaMerger
 	topic := &Topic{Name: "t"}
 	for i := range 100_000 {

@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestAnyRecoveredImageLeavesItsNumbersBehind(t *testing.T) {
+func TestRecoveryRaisesAllEpochsAndProducerIDs(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		im := Empty()
 		for range rapid.IntRange(1, 60).Draw(t, "commands") {
@@ -40,7 +40,7 @@ func TestAnyRecoveredImageLeavesItsNumbersBehind(t *testing.T) {
 	})
 }
 
-func TestRecoveryJumpsDiffer(t *testing.T) {
+func TestRepeatedRecoveriesGetDifferentEpochJumps(t *testing.T) {
 	const year = 365 * 24 * time.Hour
 	for _, age := range []time.Duration{time.Second, time.Hour, year, 4 * year} {
 		first, second := RecoveryEpochJump(age, 0.9), RecoveryEpochJump(age+5*time.Minute, 0.1)

@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit/reuse"
 )
 
-func TestReusedSnapshotReaderKeepsNothing(t *testing.T) {
+func TestReusedSnapshotReaderLeaksNoState(t *testing.T) {
 	reuse.Check(t, func(t *rapid.T) []byte {
 		topic := &PbSnapshotRecord_Topic{Topic: &PbTopic{Name: rapid.String().Draw(t, "name")}}
 		body, err := proto.Marshal(&PbSnapshotRecord{Kind: topic})

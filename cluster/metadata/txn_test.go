@@ -26,7 +26,7 @@ func txnCommands() []Command {
 	}
 }
 
-func TestTxnCommandsSurviveTheLog(t *testing.T) {
+func TestTxnCommandsRoundTrip(t *testing.T) {
 	got, err := Decode(Encode(txnCommands()))
 	if err != nil {
 		t.Fatal(err)
@@ -36,7 +36,7 @@ func TestTxnCommandsSurviveTheLog(t *testing.T) {
 	}
 }
 
-func TestLifeOfATransactionalID(t *testing.T) {
+func TestTransactionalIDLifecycle(t *testing.T) {
 	im := Empty()
 	states := []TxnState{TxnEmpty, TxnOngoing, TxnPrepareCommit, TxnCompleteCommit}
 	for i, c := range txnCommands()[:4] {
@@ -70,8 +70,8 @@ func collectActive(im *Image) (out []*Txn) {
 	return out
 }
 
-// TestOldTxnCommandsAreRefused: each command twice, and each after the next one.
-func TestOldTxnCommandsAreRefused(t *testing.T) {
+// TestStaleTxnCommandsAreRejected: each command twice, and each after the next one.
+func TestStaleTxnCommandsAreRejected(t *testing.T) {
 	im := Empty()
 	cs := txnCommands()[:4]
 	for i, c := range cs {
@@ -86,7 +86,7 @@ func TestOldTxnCommandsAreRefused(t *testing.T) {
 	}
 }
 
-func TestTxnCommandsInTheWrongState(t *testing.T) {
+func TestTxnCommandsInTheWrongStateAreRejected(t *testing.T) {
 	cs := txnCommands()
 	im, _, _ := Empty().Apply(1, cs[0])
 	ongoing, _, _ := im.Apply(2, cs[1])
@@ -151,7 +151,7 @@ func scatteredPartition(i int) TxnPartition {
 }
 
 // Brokers of different releases compare their checksums. The expected values are those of 0.8.0.
-func TestChecksumsOfAGrowingTransactionAreFrozen(t *testing.T) {
+func TestChecksumsOfAGrowingTransactionAreStable(t *testing.T) {
 	im, history := Empty(), newHasher(0)
 	apply := func(c Command) {
 		t.Helper()

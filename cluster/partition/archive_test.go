@@ -12,7 +12,7 @@ var (
 	tieredArchive = ArchivedRange{Start: 10, End: 100, LastEpoch: 3, Tiered: true}
 )
 
-func TestLeaderMustHoldTheArchive(t *testing.T) {
+func TestLeaderLogMustMatchArchive(t *testing.T) {
 	const notAsked = -2
 	for name, c := range map[string]struct {
 		log  LogState
@@ -42,7 +42,7 @@ func TestLeaderMustHoldTheArchive(t *testing.T) {
 }
 
 // The leader's start has passed the archive, which begins anew. A follower's start is still lower.
-func TestArchiveWithoutAnEpochIsHeldByItsEnd(t *testing.T) {
+func TestArchiveWithoutLastEpochIsMatchedByEndOffset(t *testing.T) {
 	anew := ArchivedRange{Start: 100, End: 100, LastEpoch: -1}
 	epochAt := func(int64) metadata.LeaderEpoch { return 3 }
 	long, short := LogState{End: 200, LastEpoch: 3}, LogState{End: 99, LastEpoch: 3}
@@ -51,7 +51,7 @@ func TestArchiveWithoutAnEpochIsHeldByItsEnd(t *testing.T) {
 	}
 }
 
-func TestRepairKeepsWhatLogAndArchiveShare(t *testing.T) {
+func TestRepairKeepsCommonPrefixOfLogAndArchive(t *testing.T) {
 	for name, c := range map[string]struct {
 		archive   ArchivedRange
 		log       LogState

@@ -20,7 +20,7 @@ func ingestingLeader(epoch metadata.LeaderEpoch, ingesting bool) *Leader {
 	return l
 }
 
-func TestCopyWaitsForItsInSyncFollowers(t *testing.T) {
+func TestIngestWaitsForInSyncFollowers(t *testing.T) {
 	l, now := ingestingLeader(100, true), time.Unix(1, 0)
 	if l.CanIngest(now) {
 		t.Error("it copies while an in-sync follower may have other batches at its end")
@@ -37,7 +37,7 @@ func TestCopyWaitsForItsInSyncFollowers(t *testing.T) {
 	}
 }
 
-func TestReturningReplicaDropsUncommittedCopies(t *testing.T) {
+func TestReturningReplicaDropsUncommittedIngestedRecords(t *testing.T) {
 	log := LeaderLog{End: 30, EndOf: func(e metadata.LeaderEpoch) EpochEnd { return EpochEnd{e, 30} }}
 	for name, c := range map[string]struct {
 		leader *Leader
@@ -59,7 +59,7 @@ func TestReturningReplicaDropsUncommittedCopies(t *testing.T) {
 }
 
 // The topic has been through a recovery, so the gap at the copy's end looks like a second one.
-func TestCopyingATailAgainIsALossOnlyIfTheLeaderLacksIt(t *testing.T) {
+func TestRefetchedTailIsALossOnlyIfMissingOnLeader(t *testing.T) {
 	const last = metadata.MinRecoveryEpochJump
 	endsAt := func(e EpochEnd) func(metadata.LeaderEpoch) EpochEnd {
 		return func(metadata.LeaderEpoch) EpochEnd { return e }
@@ -76,7 +76,7 @@ func TestCopyingATailAgainIsALossOnlyIfTheLeaderLacksIt(t *testing.T) {
 	}
 }
 
-func TestFollowerTruncatesToABatchAcrossItsEnd(t *testing.T) {
+func TestFollowerTruncatesWhenBatchStraddlesLogEnd(t *testing.T) {
 	f := following(100)
 	for name, c := range map[string]struct {
 		log  LogState

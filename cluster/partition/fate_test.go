@@ -8,7 +8,7 @@ import (
 )
 
 // Brokers 1 and 2 are in sync, broker 3 is not, and broker 4 has no replica.
-func TestFateOfAStray(t *testing.T) {
+func TestDecideStrayRetention(t *testing.T) {
 	ids := []metadata.BrokerID{1, 2, 3}
 	m, alone := &metadata.Partition{Replicas: ids, ISR: ids[:2]}, &metadata.Partition{Replicas: ids, ISR: ids[:1]}
 	moved := StrayInfo{Broker: 4, Partition: m, ServedInThisRun: true, Reassignment: Reassigned, Coverage: Covered}
@@ -43,7 +43,7 @@ func TestFateOfAStray(t *testing.T) {
 	}
 }
 
-func TestReplacedLogWithoutALeaderIsCalledALastCopy(t *testing.T) {
+func TestOldLogOfLeaderlessRebuildIsReportedAsLastCopy(t *testing.T) {
 	m := &metadata.Partition{Leader: metadata.NoBroker, Replicas: []metadata.BrokerID{1, 2}}
 	retention, reason := DecideStrayRetention(StrayInfo{Broker: 1, Partition: m, RebuildIndex: 7, ImageIndex: 7})
 	if retention != StrayPending || !strings.Contains(reason, "last copy") {

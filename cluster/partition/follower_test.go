@@ -19,7 +19,7 @@ func following(epoch metadata.LeaderEpoch) *Follower {
 //
 // Followers truncate by leader epoch until the logs agree, and to the high watermark only without
 // epochs (KIP-101, KIP-279).
-func TestFollowerDecides(t *testing.T) {
+func TestFollowerActionForFetchResponse(t *testing.T) {
 	log := LogState{End: 50, HighWatermark: 30, LastEpoch: 6}
 	endOf := func(e metadata.LeaderEpoch) EpochEnd {
 		switch {
@@ -85,7 +85,7 @@ func TestFollowerDecides(t *testing.T) {
 	} {
 		c.a.Request = f.NextFetch(c.log)
 		got := f.HandleResponse(c.a, c.log, endOf)
-		got.Quarantine = QuarantineRange{} // see TestFollowerKeepsWhatItsLeaderLacks
+		got.Quarantine = QuarantineRange{} // see TestFollowerQuarantinesRecordsMissingOnLeader
 		if d := cmp.Diff(c.want, got); d != "" {
 			t.Errorf("%s: %s", c.name, d)
 		}
@@ -99,7 +99,7 @@ func TestFollowerDecides(t *testing.T) {
 	}
 }
 
-func TestFollowerCutsToTheHighWatermarkOnlyWithoutEpochs(t *testing.T) {
+func TestFollowerTruncatesToHighWatermarkOnlyWithoutEpochs(t *testing.T) {
 	f := following(9)
 	if a := f.Prepare(LogState{End: 50, HighWatermark: 30, LastEpoch: 6}, &TailState{}); a.Kind != Ignore {
 		t.Errorf("with epochs: %+v", a)
@@ -148,7 +148,7 @@ func TestFollowerIsVerifiedWhenItHasCaughtUp(t *testing.T) {
 	}
 }
 
-func TestFollowerGoesThroughItsPhases(t *testing.T) {
+func TestFollowerPhaseTransitions(t *testing.T) {
 	f := NewFollower(FollowerOptions{Self: 2, HasStore: true}, View{LeaderEpoch: afterRecovery})
 	expect := func(when string, a Action, kind ActionKind, phase Phase) {
 		t.Helper()

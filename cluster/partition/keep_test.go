@@ -9,7 +9,7 @@ import (
 )
 
 // The follower has the offsets 10 to 50 in epoch 2, and knows that those below 30 are committed.
-func TestFollowerKeepsWhatItsLeaderLacks(t *testing.T) {
+func TestFollowerQuarantinesRecordsMissingOnLeader(t *testing.T) {
 	const none = -1
 	endOf := func(e metadata.LeaderEpoch) EpochEnd {
 		if e < 2 {
@@ -54,7 +54,7 @@ func TestFollowerKeepsWhatItsLeaderLacks(t *testing.T) {
 	}
 }
 
-func TestFollowerKeepsNothingForABreakBeforeItsRecords(t *testing.T) {
+func TestFollowerQuarantinesNothingForEarlierLossPoint(t *testing.T) {
 	f, log := following(9), LogState{End: 50, HighWatermark: 30, LastEpoch: 4}
 	a := FetchResponse{Request: f.NextFetch(log), Diverging: &EpochEnd{4, 40}, LossPoint: mark.LossPoint{Epoch: 3, Offset: 20}}
 	if got := f.HandleResponse(a, log, func(metadata.LeaderEpoch) EpochEnd { return EpochEnd{4, 50} }); !got.Quarantine.Empty() {
@@ -62,7 +62,7 @@ func TestFollowerKeepsNothingForABreakBeforeItsRecords(t *testing.T) {
 	}
 }
 
-func TestLeaderIsUnverifiedUntilAMemberHasMatched(t *testing.T) {
+func TestLeaderIsUnverifiedUntilEligibleFollowerMatches(t *testing.T) {
 	view, now := ingestingLeader(9, false).view, time.Unix(1, 0)
 	l, _ := NewLeader(LeaderOptions{Self: ingestMember(1), End: 30, LastEpoch: 5, View: view, Tail: new(UnverifiedTail())})
 	log := LeaderLog{End: 30, EndOf: func(e metadata.LeaderEpoch) EpochEnd { return EpochEnd{e, 20} }}

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-func TestFollowerJoinsOnceItHasSyncedWhatTheLeaderHad(t *testing.T) {
+func TestFollowerJoinsISROnlyAfterSyncingToLeadersSyncedEnd(t *testing.T) {
 	self, follower := Member{Broker: 1, Incarnation: [16]byte{1}}, Member{Broker: 2, Incarnation: [16]byte{2}}
 	now := time.Unix(1, 0)
 	for name, c := range map[string]struct {
@@ -31,7 +31,7 @@ func TestFollowerJoinsOnceItHasSyncedWhatTheLeaderHad(t *testing.T) {
 	}
 }
 
-func TestBrokerThatIsKeptOutJoinsOnlyAnISRThatNeedsIt(t *testing.T) {
+func TestImpairedBrokerJoinsISROnlyIfNeeded(t *testing.T) {
 	self, follower := Member{Broker: 1, Incarnation: [16]byte{1}}, Member{Broker: 2, Incarnation: [16]byte{2}}
 	now := time.Unix(1, 0)
 	for minInsync, needed := range map[int]bool{1: false, 2: true} {

@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-func TestSyncedEndIsThatOfTheSlowestDiskInTheISR(t *testing.T) {
+func TestSyncedEndIsMinimumAcrossISR(t *testing.T) {
 	var members []Member
 	view := View{Leader: 1, Replicas: []metadata.BrokerID{1, 2, 3, 4}, ISR: []metadata.BrokerID{1, 2, 3}, MinInsync: 1}
 	for _, id := range view.Replicas {

@@ -195,7 +195,7 @@ func (w *clusterModel) elect() {
 	}
 }
 
-func TestNothingCommittedIsLost(t *testing.T) {
+func TestCommittedRecordsAreNeverLost(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		ids := []metadata.BrokerID{1, 2, 3}
 		w := &clusterModel{t: t, now: time.Unix(0, 0), replicas: map[metadata.BrokerID]*modelReplica{}}

@@ -28,7 +28,7 @@ func (s logSpec) sample(offset int64) (LogSample, error) {
 	return x, nil
 }
 
-func TestFollowerProvesItsLogAfterARecovery(t *testing.T) {
+func TestFollowerComparesBatchesAfterMetadataRecovery(t *testing.T) {
 	for _, c := range []struct {
 		own, leader logSpec
 		log         LogState
@@ -63,7 +63,7 @@ func TestFollowerProvesItsLogAfterARecovery(t *testing.T) {
 	}
 }
 
-func TestProofFailsWithAnyOfItsSamples(t *testing.T) {
+func TestBatchComparisonFailsIfAnySampleFails(t *testing.T) {
 	gone := errors.New("gone")
 	for failing := range 4 {
 		calls := 0
@@ -81,7 +81,7 @@ func TestProofFailsWithAnyOfItsSamples(t *testing.T) {
 }
 
 // The leader had 30 records at the recovery. Broker 2 is in the ISR, and broker 3 is not.
-func TestOldDiskReturnsAfterARecovery(t *testing.T) {
+func TestReplicaWithOldDiskRejoinsAfterMetadataRecovery(t *testing.T) {
 	for name, c := range map[string]struct {
 		broker            byte
 		end, hw, appended int64
@@ -114,7 +114,7 @@ func TestOldDiskReturnsAfterARecovery(t *testing.T) {
 
 // The follower's records from offset 20 on were written after a first recovery, and its high
 // watermark is stale.
-func TestFollowerKeepsWhatASecondRecoveryHasForgotten(t *testing.T) {
+func TestFollowerQuarantinesRecordsLostInSecondRecovery(t *testing.T) {
 	const day = 24 * time.Hour
 	first := metadata.RecoveryEpochJump(day, 0)
 	log := LogState{End: 30, LastEpoch: first}

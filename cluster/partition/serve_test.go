@@ -9,8 +9,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// TestServeComparesEpochsBeforeOffsets: the leader has epoch 2 from 10 to 20 and epoch 5 from 20 to 30.
-func TestServeComparesEpochsBeforeOffsets(t *testing.T) {
+// TestValidateFetchComparesEpochsBeforeOffsets: the leader has epoch 2 from 10 to 20 and epoch 5 from 20 to 30.
+func TestValidateFetchComparesEpochsBeforeOffsets(t *testing.T) {
 	self, other := Member{Broker: 1, Incarnation: [16]byte{1}}, Member{Broker: 2, Incarnation: [16]byte{2}}
 	l, _ := NewLeader(LeaderOptions{Self: self, End: 30, Committable: 30, View: View{
 		Leader: 1, LeaderEpoch: 5, Replicas: []metadata.BrokerID{1, 2}, ISR: []metadata.BrokerID{1, 2}, MinInsync: 1,

@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/storage/mark"
 )
 
-func TestMarkEndsOnlyInTheISRAndIsToldOnlyByALoneLeader(t *testing.T) {
+func TestMarkIsClearedOnlyInISRAndLossReportedOnlyBySoleLeader(t *testing.T) {
 	type ids = []metadata.BrokerID
 	older := mark.Mark{Causes: mark.OlderDisk}
 	for name, c := range map[string]struct {

@@ -17,7 +17,7 @@ type fakeStartInspector struct {
 func (f fakeStartInspector) Retains(_, to, _ int64) (bool, error) { return to > f.keptFrom, f.err }
 func (fakeStartInspector) SplitsBatch(offset int64) bool          { return offset%10 != 0 }
 
-func TestLeaderJudgesAFollowersStart(t *testing.T) {
+func TestLeaderChecksFollowerLogStart(t *testing.T) {
 	const agreed, oldRecordsMissingOnLeader = 50, 0
 	empty := FetchRequest{LastEpoch: -1}
 	for name, c := range map[string]struct {
@@ -45,13 +45,13 @@ func TestLeaderJudgesAFollowersStart(t *testing.T) {
 	}
 }
 
-func TestLeaderAdoptsAStartInsideABatch(t *testing.T) {
+func TestLeaderAdoptsLogStartInsideBatch(t *testing.T) {
 	if got := CheckFollowerLogStart(Fetch{LogStart: 55}, FetchRequest{}, true, 50, LogState{}, fakeStartInspector{}); got != (LogStartDecision{AdoptOffset: 55}) {
 		t.Errorf("%+v", got)
 	}
 }
 
-func TestFollowerReviewsItsLeadersStart(t *testing.T) {
+func TestFollowerChecksLeaderLogStart(t *testing.T) {
 	type input struct {
 		Follower
 		a   FetchResponse

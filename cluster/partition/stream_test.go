@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestSenderGoesAheadOnlyWithinItsRunAndGrant(t *testing.T) {
+func TestSenderSendsAheadOnlyWithinRunAndGrant(t *testing.T) {
 	var s Sender
 	want := func(what string, from int64, ahead bool) {
 		t.Helper()
@@ -36,7 +36,7 @@ func TestSenderGoesAheadOnlyWithinItsRunAndGrant(t *testing.T) {
 	}
 }
 
-func TestReceiverTakesOnlyWhatContinuesItsRun(t *testing.T) {
+func TestReceiverAcceptsOnlyResponsesOfCurrentRun(t *testing.T) {
 	var r Receiver
 	if g := r.NextGrant(7, 50); g != (SendGrant{Run: 7}) {
 		t.Errorf("a new run grants %+v", g)

@@ -198,7 +198,7 @@ func TestAnyClusterIsSpreadOverRacksAndBrokers(t *testing.T) {
 
 // A plan never leaves a partition in fewer racks, and moves nothing that is fixed or on a closed
 // broker.
-func TestPlansKeepToRolesDisksAndFixedPartitions(t *testing.T) {
+func TestPlansRespectRolesDiskSpaceAndFixedPartitions(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := randomRequest(t)
 		r.Goal, r.KeepRacks = Goal(rapid.IntRange(0, int(GoalEvenLoad)).Draw(t, "goal")), true
@@ -248,7 +248,7 @@ func grownCluster(random *rand.Rand, racks string, old int) Request {
 	return r
 }
 
-func TestGrowingEvensOutBytesAndMovesLittle(t *testing.T) {
+func TestAddingBrokersBalancesBytesWithLittleDataMovement(t *testing.T) {
 	for seed := range uint64(200) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		racks := []string{"-----", "----", "abcabc", "---------"}[seed%4]
@@ -267,7 +267,7 @@ func TestGrowingEvensOutBytesAndMovesLittle(t *testing.T) {
 	}
 }
 
-func TestLeavingBrokerGivesUpOnlyItsOwnReplicas(t *testing.T) {
+func TestEvacuationReassignsOnlyTheLeavingBrokersReplicas(t *testing.T) {
 	for seed := range uint64(20) {
 		_, r := planAndApply(t, grownCluster(rand.New(rand.NewPCG(seed, 0)), "-----", 3))
 		r.Goal, r.Brokers[1].Role = GoalRepair, RoleLeaving
@@ -319,7 +319,7 @@ func singlePartitionTopics(n int, size int64) (all []Partition) {
 	return all
 }
 
-func TestEmptyTopicsAreEvenedByTheirNumber(t *testing.T) {
+func TestEmptyTopicsAreBalancedByReplicaCount(t *testing.T) {
 	plan, _ := planAndApply(t, Request{Brokers: brokersIn("---"), Partitions: singlePartitionTopics(100, 0), Goal: GoalEvenLoad})
 	for _, b := range plan.Brokers {
 		if b.After.Replicas < 33 || b.After.Replicas > 34 {
@@ -328,7 +328,7 @@ func TestEmptyTopicsAreEvenedByTheirNumber(t *testing.T) {
 	}
 }
 
-func TestUnknownSizeIsNotZero(t *testing.T) {
+func TestUnknownSizeIsEstimated(t *testing.T) {
 	r := Request{Brokers: brokersIn("--"), Partitions: topicOn(1, "t", 4, 1, each(UnknownSize)), Goal: GoalEvenLoad}
 	r.Partitions[0].Bytes = mib
 	if plan, _ := planAndApply(t, r); plan.Bytes != 2*mib || plan.Estimated != 3 {
@@ -336,7 +336,7 @@ func TestUnknownSizeIsNotZero(t *testing.T) {
 	}
 }
 
-func TestTrafficIsEvenedWhereBytesAre(t *testing.T) {
+func TestTrafficIsBalancedWithoutUnbalancingBytes(t *testing.T) {
 	r := Request{Brokers: brokersIn("--"), Partitions: singlePartitionTopics(8, 100*mib), Goal: GoalEvenLoad}
 	for i := range 4 {
 		r.Partitions[i].Traffic, r.Partitions[4+i].Replicas = 10*mib, []int32{2}
@@ -351,7 +351,7 @@ func TestTrafficIsEvenedWhereBytesAre(t *testing.T) {
 	}
 }
 
-func TestBusyLeadersAreSpreadAndStayWhenTheyCalmDown(t *testing.T) {
+func TestBusyLeadersAreSpreadAndStayWhenTrafficStops(t *testing.T) {
 	r := Request{Brokers: brokersIn("--"), Partitions: singlePartitionTopics(8, mib), Goal: GoalEvenLoad}
 	for i := range 4 {
 		r.Partitions[i].Traffic, r.Partitions[i].Replicas, r.Partitions[4+i].Replicas = mib, []int32{1, 2}, []int32{2, 1}
@@ -367,7 +367,7 @@ func TestBusyLeadersAreSpreadAndStayWhenTheyCalmDown(t *testing.T) {
 	}
 }
 
-func TestFullDiskIsRelievedAndNotFilledAgain(t *testing.T) {
+func TestReplicasLeaveFullDiskAndDoNotReturn(t *testing.T) {
 	r := Request{Brokers: brokersIn("---"), Partitions: topicOn(3, "t", 30, 2, each(mib)), Goal: GoalRelieveDisks}
 	for i, used := range []int64{84, 30, 30} {
 		r.Brokers[i].Capacity, r.Brokers[i].Used = 100*mib, used*mib

@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestABrokerHasRoomUntilItsFirstDiskIsFull(t *testing.T) {
+func TestBrokerHasRoomUntilItsFirstDiskIsFull(t *testing.T) {
 	disk := func(device string, total, used int64) private.LogDir {
 		return private.LogDir{Device: device, Total: total, Usable: total - used}
 	}

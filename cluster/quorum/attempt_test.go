@@ -39,8 +39,8 @@ func (m *stateMachine) entry(index, term uint64, spans []proposalHeader, command
 	m.ApplyBatch([]*raft.Log{{Index: index, Term: term, Type: raft.LogCommand, Data: appendEntry(nil, spans, commands...)}})
 }
 
-// TestWhatTheLogTellsAProposer walks through all that may become of an attempt.
-func TestWhatTheLogTellsAProposer(t *testing.T) {
+// TestAttemptOutcomeFollowsFromAppliedLog walks through all that may become of an attempt.
+func TestAttemptOutcomeFollowsFromAppliedLog(t *testing.T) {
 	for name, c := range map[string]struct {
 		happens func(m *stateMachine, a *proposalAttempt)
 		want    func(v *attemptResult) bool
@@ -138,8 +138,8 @@ func restore(m *stateMachine, index uint64) {
 	m.attempts.recordSnapshotRestore(index)
 }
 
-// TestLateCommandsAreVoidEverywhere: who did not propose them skips them as well.
-func TestLateCommandsAreVoidEverywhere(t *testing.T) {
+// TestProposalFromOlderTermIsSkippedByAllNodes: who did not propose them skips them as well.
+func TestProposalFromOlderTermIsSkippedByAllNodes(t *testing.T) {
 	m := machineOf()
 	m.entry(5, 4, []proposalHeader{{8, 1, 3, 1}, {9, 1, 4, 1}, {8, 2, 0, 1}}, encoded(topic(1), topic(2), topic(3))...)
 	if _, ok := m.image.Load().Topic(topic(2).Name); !ok || m.image.Load().TopicCount() != 1 {
@@ -147,8 +147,8 @@ func TestLateCommandsAreVoidEverywhere(t *testing.T) {
 	}
 }
 
-// TestAttemptsThatBeginLate are settled at once.
-func TestAttemptsThatBeginLate(t *testing.T) {
+// TestAttemptInPastTermEndsImmediately are settled at once.
+func TestAttemptInPastTermEndsImmediately(t *testing.T) {
 	m := machineOf()
 	m.entry(5, 3, nil)
 	if v := resultOf(m.attempts.begin(2, nil, nil)); v == nil || !v.retry {
@@ -160,8 +160,8 @@ func TestAttemptsThatBeginLate(t *testing.T) {
 	}
 }
 
-// TestEntriesOfAnEarlierInstanceAreSkipped: Raft replays its log when it begins anew in the same process.
-func TestEntriesOfAnEarlierInstanceAreSkipped(t *testing.T) {
+// TestAppliedEntriesAreSkippedAfterRaftRestart: Raft replays its log when it begins anew in the same process.
+func TestAppliedEntriesAreSkippedAfterRaftRestart(t *testing.T) {
 	m := machineOf()
 	for range 2 {
 		m.entry(5, 2, nil, encoded(topic(1))...)
@@ -172,8 +172,8 @@ func TestEntriesOfAnEarlierInstanceAreSkipped(t *testing.T) {
 	}
 }
 
-// TestEntriesOfOneBrokerReleases are commands alone.
-func TestEntriesOfOneBrokerReleases(t *testing.T) {
+// TestEntriesOfSingleBrokerReleasesAreApplied are commands alone.
+func TestEntriesOfSingleBrokerReleasesAreApplied(t *testing.T) {
 	data := bytes.Join(encoded(topic(1), topic(2)), nil)
 	spans, cs, err := decodeEntry(data)
 	if err != nil || len(spans) != 0 || len(cs) != 2 {
@@ -202,8 +202,8 @@ func FuzzEntry(f *testing.F) {
 	})
 }
 
-// FuzzSnapshotHead: a head is read or is damage; a snapshot without one is the image alone.
-func FuzzSnapshotHead(f *testing.F) {
+// FuzzSnapshotHeader: a head is read or is damage; a snapshot without one is the image alone.
+func FuzzSnapshotHeader(f *testing.F) {
 	im, _, _ := metadata.Empty().Apply(4, topic(1))
 	var b bytes.Buffer
 	if err := im.WriteSnapshot(&b); err != nil {

@@ -327,8 +327,8 @@ func (tr *testQuorum) kill(m *member) {
 	_ = m.stop() // what it says on its way is of no interest
 }
 
-// TestEveryNodeProposes: commands of any node take effect, answers have their types, and who proposed reads what it wrote.
-func TestEveryNodeProposes(t *testing.T) {
+// TestEveryNodeCanPropose: commands of any node take effect, answers have their types, and who proposed reads what it wrote.
+func TestEveryNodeCanPropose(t *testing.T) {
 	for _, disk := range []bool{false, true} {
 		t.Run(fmt.Sprintf("disk=%v", disk), func(t *testing.T) {
 			tr := begin(t, quorumConfig{nodes: 3, disk: disk})
@@ -386,8 +386,8 @@ func TestTwoCommandsShareAnEntry(t *testing.T) {
 	})
 }
 
-// TestBarrierOutlastsABrokenConnection: a node that starts waits for the log like this, while others may be starting too.
-func TestBarrierOutlastsABrokenConnection(t *testing.T) {
+// TestBarrierRetriesAfterBrokenConnection: a node that starts waits for the log like this, while others may be starting too.
+func TestBarrierRetriesAfterBrokenConnection(t *testing.T) {
 	testkit.Slow(t)
 	var broken atomic.Int32
 	tr := begin(t, quorumConfig{nodes: 3, tune: func(q *Quorum) {

@@ -15,8 +15,8 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// TestAnIdleLeaderSaysLittle: heartbeats, and hardly anything else.
-func TestAnIdleLeaderSaysLittle(t *testing.T) {
+// TestIdleLeaderSendsFewRequests: heartbeats, and hardly anything else.
+func TestIdleLeaderSendsFewRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
 		leader := tr.leader()
@@ -47,8 +47,8 @@ func TestAnIdleLeaderSaysLittle(t *testing.T) {
 	})
 }
 
-// TestNewsIsNotHeld: after a while without any, entries are committed at once, and followers learn of commits soon.
-func TestNewsIsNotHeld(t *testing.T) {
+// TestNewEntriesAreNotDelayedByCoalescing: after a while without any, entries are committed at once, and followers learn of commits soon.
+func TestNewEntriesAreNotDelayedByCoalescing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
 		leader := tr.leader()
@@ -81,7 +81,7 @@ func TestNewsIsNotHeld(t *testing.T) {
 	})
 }
 
-func TestEntriesAndCommitsEachTakeOneTrip(t *testing.T) {
+func TestEntriesAndCommitsEachTakeOneNetworkTrip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const trip = 40 * time.Millisecond
 		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
@@ -114,7 +114,7 @@ func TestEntriesAndCommitsEachTakeOneTrip(t *testing.T) {
 }
 
 // Raft counts a request that is answered for a follower as contact, on which its lease rests.
-func TestRequestsAreSparedOnlyAFollowerThatAnswers(t *testing.T) {
+func TestEmptyAppendIsSkippedOnlyForResponsiveFollower(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := newCoalescer(nil)
 		q.last, q.committed = func() uint64 { return 8 }, func() uint64 { return 7 }
@@ -169,8 +169,8 @@ func TestReplacedLeaderAnnouncesNothing(t *testing.T) {
 	})
 }
 
-// TestFollowerThatBeganAnewIsTold: it has forgotten which commits it was told of, and must not wait for them.
-func TestFollowerThatBeganAnewIsTold(t *testing.T) {
+// TestRestartedFollowerReceivesCommitIndex: it has forgotten which commits it was told of, and must not wait for them.
+func TestRestartedFollowerReceivesCommitIndex(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := newCoalescer(nil)
 		q.last, q.committed = func() uint64 { return 7 }, func() uint64 { return 7 }
@@ -196,8 +196,8 @@ func TestFollowerThatBeganAnewIsTold(t *testing.T) {
 	})
 }
 
-// TestHeartbeatsLeaveTogether: those to all followers, and none later than without that.
-func TestHeartbeatsLeaveTogether(t *testing.T) {
+// TestHeartbeatsToAllFollowersAreAligned: those to all followers, and none later than without that.
+func TestHeartbeatsToAllFollowersAreAligned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := newCoalescer(nil)
 		beat := &raft.AppendEntriesRequest{Term: 2}

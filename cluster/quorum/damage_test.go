@@ -84,7 +84,7 @@ func flip(t testing.TB, path string, at int64) {
 	}
 }
 
-func TestDamagedSnapshotStopsTheNode(t *testing.T) {
+func TestCorruptSnapshotStopsTheNode(t *testing.T) {
 	dir, im := populatedDir(t, 2)
 	wantImageAfterReopen(t, copyDir(t, dir), im)
 	for name, breakIt := range map[string]func(snapshot string) error{
@@ -107,8 +107,8 @@ func TestDamagedSnapshotStopsTheNode(t *testing.T) {
 	}
 }
 
-// TestUnfinishedSnapshotIsNoDamage: a kill while a snapshot is written leaves a directory with a temporary name.
-func TestUnfinishedSnapshotIsNoDamage(t *testing.T) {
+// TestUnfinishedSnapshotIsNotCorruption: a kill while a snapshot is written leaves a directory with a temporary name.
+func TestUnfinishedSnapshotIsNotCorruption(t *testing.T) {
 	dir, im := populatedDir(t, 1)
 	newest := newestSnapshotDir(t, dir)
 	if err := os.CopyFS(filepath.Join(dir, snapshotsDir, "999-999-999.tmp"), os.DirFS(newest)); err != nil {
@@ -184,9 +184,9 @@ func imageOrNil(t testing.TB, dir string) *metadata.Image {
 	return im
 }
 
-// TestBitFlipsAreFoundOrHarmless damages the pages in use one bit at a time: the log is refused or leads to the same
+// TestBitFlipsAreDetectedOrHarmless damages the pages in use one bit at a time: the log is refused or leads to the same
 // image, never to another one. The first two pages are bbolt's own: it falls back from one to the other.
-func TestBitFlipsAreFoundOrHarmless(t *testing.T) {
+func TestBitFlipsAreDetectedOrHarmless(t *testing.T) {
 	testkit.Slow(t)
 	dir, im := populatedDir(t, 0)
 	clean := copyDir(t, dir)
@@ -221,7 +221,7 @@ func TestBitFlipsAreFoundOrHarmless(t *testing.T) {
 	wantImageAfterReopen(t, clean, im)
 }
 
-func TestTruncatedLogIsRefused(t *testing.T) {
+func TestTruncatedLogIsRejected(t *testing.T) {
 	dir, im := populatedDir(t, 0)
 	path := filepath.Join(dir, boltName)
 	info, err := os.Stat(path)
@@ -285,7 +285,7 @@ func TestDirectoryBelongsToOneServer(t *testing.T) {
 	wantCorruption(t, dir, serverIDName)
 }
 
-func TestEveryDirectoryIsAnotherServer(t *testing.T) {
+func TestEachDirectoryGetsItsOwnServerID(t *testing.T) {
 	ids := map[raft.ServerID]bool{}
 	for range 3 {
 		q, err := Open(Options{Dir: t.TempDir(), LocalID: 7})
@@ -319,8 +319,8 @@ func TestLogIsLocked(t *testing.T) {
 	}
 }
 
-// TestFirstStartCutOff leaves what a kill between any two steps of the first start leaves.
-func TestFirstStartCutOff(t *testing.T) {
+// TestInterruptedFirstStartupRecovers leaves what a kill between any two steps of the first start leaves.
+func TestInterruptedFirstStartupRecovers(t *testing.T) {
 	openStore := func(t *testing.T, dir string) interface {
 		SetUint64(key []byte, v uint64) error
 		Close() error
@@ -362,8 +362,8 @@ func TestFirstStartCutOff(t *testing.T) {
 	}
 }
 
-// TestVotedWithoutEntriesIsDamage: a term above the first means that this server took part; its log was lost.
-func TestVotedWithoutEntriesIsDamage(t *testing.T) {
+// TestLaterTermWithEmptyLogIsCorruption: a term above the first means that this server took part; its log was lost.
+func TestLaterTermWithEmptyLogIsCorruption(t *testing.T) {
 	dir := t.TempDir()
 	s, err := openBoltStore(filepath.Join(dir, boltName), false)
 	if err != nil {
@@ -442,8 +442,8 @@ func TestStoreNeverSkipsTheSync(t *testing.T) {
 	}
 }
 
-// TestTermBehindTheEntriesIsDamage: such a server would vote twice.
-func TestTermBehindTheEntriesIsDamage(t *testing.T) {
+// TestStoredTermBelowLastEntryIsCorruption: such a server would vote twice.
+func TestStoredTermBelowLastEntryIsCorruption(t *testing.T) {
 	dir, _ := populatedDir(t, 0)
 	store, err := openBoltStore(filepath.Join(dir, boltName), false)
 	if err != nil {

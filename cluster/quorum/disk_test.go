@@ -19,7 +19,7 @@ import (
 )
 
 // Brokers that share a storage system stall together. All must survive, and one must lead afterwards.
-func TestQuorumOutlastsAStallOfAllDisks(t *testing.T) {
+func TestQuorumSurvivesStallOfAllDisks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var disks []*hangingStore
 		tr := begin(t, quorumConfig{nodes: 3, pipes: true, tune: func(q *Quorum) {
@@ -105,7 +105,7 @@ func TestOpenRemovesUnfinishedFiles(t *testing.T) {
 }
 
 // A directory in the place of a file makes reads fail with an errno, as a failing disk does.
-func TestReadErrorIsNotReportedAsDamage(t *testing.T) {
+func TestReadErrorIsNotReportedAsCorruption(t *testing.T) {
 	for _, pattern := range []string{boltName, "snapshots/*/meta.json", "snapshots/*/state.bin"} {
 		dir := t.TempDir()
 		r := start(t, Options{Dir: dir})
@@ -137,7 +137,7 @@ func (f *fullStable) SetUint64(key []byte, value uint64) error {
 	return f.StableStore.SetUint64(key, value)
 }
 
-func TestTermThatCannotBeWritten(t *testing.T) {
+func TestFailedTermWriteIsRetried(t *testing.T) {
 	for name, then := range map[string]func(*testing.T, *running, *fullStable){
 		"is retried": func(t *testing.T, r *running, disk *fullStable) {
 			disk.full.Store(false)
@@ -172,7 +172,7 @@ func TestTermThatCannotBeWritten(t *testing.T) {
 }
 
 // karst.metadata.stall.ms may be raised while a write hangs.
-func TestStallLimitEndsTheNode(t *testing.T) {
+func TestExceedingStallLimitStopsTheNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fatal := make(chan error, 1)
 		q, h := openHanging(t, func(err error) { fatal <- err })
@@ -190,7 +190,7 @@ func TestStallLimitEndsTheNode(t *testing.T) {
 	})
 }
 
-func TestOnlyAHeldLockMeansAnotherProcess(t *testing.T) {
+func TestOnlyHeldLockIsReportedAsLocked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, errno := range []syscall.Errno{syscall.EWOULDBLOCK, syscall.ENOLCK, syscall.ENOSYS, syscall.EIO} {
 			err := awaitLock(boltName, func() error { return errno })
@@ -211,7 +211,7 @@ func TestOnlyAHeldLockMeansAnotherProcess(t *testing.T) {
 	})
 }
 
-func TestSuspensionOfTheProcessIsNoStall(t *testing.T) {
+func TestProcessSuspensionIsNotDiskStall(t *testing.T) {
 	w := &watchdog{timeout: 2 * time.Second, logger: slog.New(slog.DiscardHandler), fatal: func(err error) { t.Error(err) }}
 	suspend := exec.Command("sh", "-c", "kill -STOP $PPID; sleep 2.5; kill -CONT $PPID")
 	err := w.write(func() error {

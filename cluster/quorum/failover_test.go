@@ -17,8 +17,8 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// TestEvidenceReplacesALeaderAtOnce: with evidence the voters do not wait for 500 ms of silence; without it they do.
-func TestEvidenceReplacesALeaderAtOnce(t *testing.T) {
+// TestReportDeadTriggersImmediateElection: with evidence the voters do not wait for 500 ms of silence; without it they do.
+func TestReportDeadTriggersImmediateElection(t *testing.T) {
 	for _, evidence := range []bool{true, false} {
 		t.Run(fmt.Sprintf("evidence=%v", evidence), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -50,8 +50,8 @@ func TestEvidenceReplacesALeaderAtOnce(t *testing.T) {
 	}
 }
 
-// TestWrongEvidenceCostsNothingCommitted: the leader lives.
-func TestWrongEvidenceCostsNothingCommitted(t *testing.T) {
+// TestFalseReportDeadLosesNoCommittedEntry: the leader lives.
+func TestFalseReportDeadLosesNoCommittedEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
 		leader := tr.leader()
@@ -79,8 +79,8 @@ func TestWrongEvidenceCostsNothingCommitted(t *testing.T) {
 	})
 }
 
-// TestLeaderHandsOverWhenItStops: the others do not wait for its silence, and proposals meanwhile come through.
-func TestLeaderHandsOverWhenItStops(t *testing.T) {
+// TestLeaderTransfersLeadershipAtShutdown: the others do not wait for its silence, and proposals meanwhile come through.
+func TestLeaderTransfersLeadershipAtShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
 		leader := tr.leader()
@@ -123,8 +123,8 @@ func TestLeaderHandsOverWhenItStops(t *testing.T) {
 	})
 }
 
-// TestStopWithoutAnybodyToHandOverTo: the wait is bounded.
-func TestStopWithoutAnybodyToHandOverTo(t *testing.T) {
+// TestShutdownWithoutSuccessorIsBounded: the wait is bounded.
+func TestShutdownWithoutSuccessorIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
 		leader := tr.leader()
@@ -139,9 +139,9 @@ func TestStopWithoutAnybodyToHandOverTo(t *testing.T) {
 	})
 }
 
-// TestProposalsUnderChangingLeaders: leaders come and go, answers get lost; whoever is told that its command was applied
+// TestProposalsApplyAtMostOnceAcrossLeaderChanges: leaders come and go, answers get lost; whoever is told that its command was applied
 // finds it applied, and no command is applied twice.
-func TestProposalsUnderChangingLeaders(t *testing.T) {
+func TestProposalsApplyAtMostOnceAcrossLeaderChanges(t *testing.T) {
 	testkit.Slow(t)
 	for seed := range uint64(5) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
@@ -255,8 +255,8 @@ func TestLeaderWithHungDiskIsReplaced(t *testing.T) {
 	})
 }
 
-// TestFollowerThatRefusedOnceCatchesUp: with pipelined replication it never would.
-func TestFollowerThatRefusedOnceCatchesUp(t *testing.T) {
+// TestFollowerCatchesUpAfterRejectedAppend: with pipelined replication it never would.
+func TestFollowerCatchesUpAfterRejectedAppend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disks := map[metadata.BrokerID]*failingStore{}
 		tr := begin(t, quorumConfig{nodes: 3, pipes: true, tune: func(q *Quorum) {
@@ -281,9 +281,9 @@ func TestFollowerThatRefusedOnceCatchesUp(t *testing.T) {
 	})
 }
 
-// TestEveryCutOfThreeNodes: whatever ways are cut (one-way and bridges among them), as long as two nodes reach each other
+// TestEveryNetworkPartitionOfThreeNodes: whatever ways are cut (one-way and bridges among them), as long as two nodes reach each other
 // and nobody else outvotes them, somebody leads and commits; and never more than one leader in a term.
-func TestEveryCutOfThreeNodes(t *testing.T) {
+func TestEveryNetworkPartitionOfThreeNodes(t *testing.T) {
 	ways := []direction{{1, 2}, {2, 1}, {1, 3}, {3, 1}, {2, 3}, {3, 2}}
 	for mask := range 1 << len(ways) {
 		cut := map[direction]bool{}
@@ -325,8 +325,8 @@ func TestEveryCutOfThreeNodes(t *testing.T) {
 	}
 }
 
-// TestSettings holds what was measured and decided.
-func TestSettings(t *testing.T) {
+// TestRaftConfigValues holds what was measured and decided.
+func TestRaftConfigValues(t *testing.T) {
 	q := &Quorum{o: Options{Logger: discard()}, serverID: "1-a"}
 	c := q.config(nil)
 	if c.HeartbeatTimeout != 500*time.Millisecond || c.ElectionTimeout != 500*time.Millisecond || c.LeaderLeaseTimeout != 500*time.Millisecond {
@@ -343,9 +343,9 @@ func TestSettings(t *testing.T) {
 	}
 }
 
-// TestNoProposalStaysUnansweredAtTheEnd: Raft answers no entry that it has handed to the machine when it stops. A goroutine
+// TestAllProposalsCompleteAtShutdown: Raft answers no entry that it has handed to the machine when it stops. A goroutine
 // that waited for one would be found by the bubble.
-func TestNoProposalStaysUnansweredAtTheEnd(t *testing.T) {
+func TestAllProposalsCompleteAtShutdown(t *testing.T) {
 	for range 20 { // what Raft's machine does first when it stops is drawn
 		synctest.Test(t, func(t *testing.T) {
 			var gate atomic.Pointer[chan struct{}]

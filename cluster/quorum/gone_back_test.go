@@ -82,7 +82,7 @@ func takeSnapshots(t *testing.T, of ...*member) {
 	}
 }
 
-func TestNewestLogWinsAStartInAnyOrder(t *testing.T) {
+func TestNewestLogWinsElectionInAnyStartOrder(t *testing.T) {
 	for _, older := range [][]metadata.BrokerID{{2, 3}, {2, 3, 4, 5}} {
 		for _, late := range []time.Duration{0, 2 * time.Second, FirstElectionWait - time.Second} {
 			synctest.Test(t, func(t *testing.T) {
@@ -119,7 +119,7 @@ func TestMajorityWaitsOnlyBrieflyForTheOthers(t *testing.T) {
 	})
 }
 
-func TestServerWithALostEntryStopsAndKeepsIt(t *testing.T) {
+func TestServerStopsAndKeepsEntryLostInRollback(t *testing.T) {
 	// The lost history has had that many elections, so its term is lower, the same, or higher.
 	for elections := range 3 {
 		for _, c := range []struct {
@@ -177,8 +177,8 @@ func TestServerWithALostEntryStopsAndKeepsIt(t *testing.T) {
 	}
 }
 
-// TestOrdinaryReturnIsNoProof: the note of the applied entry may be old, and either log may be trimmed.
-func TestOrdinaryReturnIsNoProof(t *testing.T) {
+// TestNormalRestartIsNotMistakenForRollback: the note of the applied entry may be old, and either log may be trimmed.
+func TestNormalRestartIsNotMistakenForRollback(t *testing.T) {
 	for variant := range 16 {
 		oldNote, ownTrimmed, theirsTrimmed, higherTerm := variant&1 != 0, variant&2 != 0, variant&4 != 0, variant&8 != 0
 		t.Run(fmt.Sprint(variant), func(t *testing.T) {
@@ -224,7 +224,7 @@ func TestOrdinaryReturnIsNoProof(t *testing.T) {
 	}
 }
 
-func TestLoneServerNoticesItsOlderLog(t *testing.T) {
+func TestSingleServerDetectsRolledBackLog(t *testing.T) {
 	r := start(t, Options{Dir: t.TempDir()})
 	r.create(t, 0, 1)
 	older := r.copyAsKilled(t)
@@ -244,7 +244,7 @@ func TestLoneServerNoticesItsOlderLog(t *testing.T) {
 }
 
 // Raft goes on believing in entries that a snapshot has replaced, until it is restarted.
-func TestServerWithALongUncommittedTailTakesASnapshot(t *testing.T) {
+func TestServerWithLongUncommittedTailInstallsSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := beginRestorable(t, 3, keepFewEntries)
 		m := r.leader()

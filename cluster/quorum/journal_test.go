@@ -247,7 +247,7 @@ func TestGapInTheJournalIsReported(t *testing.T) {
 	}
 }
 
-func TestJournalThatVanishesStopsTheNodeAndLosesNothing(t *testing.T) {
+func TestDeletedJournalStopsTheNodeWithoutDataLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := runWithJournal(t)
 		if err := os.Remove(r.journal.path()); err != nil {

@@ -110,7 +110,7 @@ func TestLeadershipGoesToAVoterThatCanWrite(t *testing.T) {
 	}
 }
 
-func TestFullDiskIsRecognizedInALibrarysText(t *testing.T) {
+func TestFullDiskIsRecognizedFromErrorText(t *testing.T) {
 	flat := fmt.Errorf("permissions test failed: open permTest: %s", syscall.ENOSPC.Error())
 	if err := withErrno(flat); !errors.Is(err, syscall.ENOSPC) || !errors.Is(err, flat) || err.Error() != flat.Error() {
 		t.Errorf("%v", err)

@@ -114,8 +114,8 @@ func (tr *testQuorum) followersOf(id metadata.BrokerID) []*member {
 	return out
 }
 
-// TestTheLeaderCanBeTakenOut: the others go on.
-func TestTheLeaderCanBeTakenOut(t *testing.T) {
+// TestLeaderCanBeRemoved: the others go on.
+func TestLeaderCanBeRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
 		leader := tr.leader()
@@ -130,8 +130,8 @@ func TestTheLeaderCanBeTakenOut(t *testing.T) {
 	})
 }
 
-// TestChangesOfMembersNameWhatTheyWereDecidedOn: one at a time, by the leader, never without a voter.
-func TestChangesOfMembersNameWhatTheyWereDecidedOn(t *testing.T) {
+// TestMembershipChangePreconditions: one at a time, by the leader, never without a voter.
+func TestMembershipChangePreconditions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
 		leader := tr.leader()
@@ -179,9 +179,9 @@ func TestANodeIsFoundAtItsNewAddress(t *testing.T) {
 	}
 }
 
-// TestAWipedNodeIsAnotherServer: it does not answer for the one it was, which may have voted; the old one is taken out,
+// TestWipedNodeGetsNewServerID: it does not answer for the one it was, which may have voted; the old one is taken out,
 // then the new one comes in.
-func TestAWipedNodeIsAnotherServer(t *testing.T) {
+func TestWipedNodeGetsNewServerID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
 		leader := tr.leader()
@@ -201,8 +201,8 @@ func TestAWipedNodeIsAnotherServer(t *testing.T) {
 	})
 }
 
-// TestStreamsBeginWithWhoIsMeant: a stream to another server, or to none, ends before Raft reads anything of it.
-func TestStreamsBeginWithWhoIsMeant(t *testing.T) {
+// TestStreamForAnotherServerIsClosed: a stream to another server, or to none, ends before Raft reads anything of it.
+func TestStreamForAnotherServerIsClosed(t *testing.T) {
 	for name, input := range map[string]string{
 		"another":  "\x03xyz",
 		"too long": "\xff" + fmt.Sprint(make([]byte, 255)),
@@ -231,9 +231,9 @@ func TestStreamsBeginWithWhoIsMeant(t *testing.T) {
 	}
 }
 
-// TestAVoterNobodyKnewOfYetIsElected: a promotion is committed by the leader and the promoted; the leader dies for good
+// TestNewVoterIsElectedBeforePromotionReachesAll: a promotion is committed by the leader and the promoted; the leader dies for good
 // before the third has heard of it. The two that are left make a majority, and elect.
-func TestAVoterNobodyKnewOfYetIsElected(t *testing.T) {
+func TestNewVoterIsElectedBeforePromotionReachesAll(t *testing.T) {
 	for _, evidence := range []bool{true, false} {
 		for _, known := range []bool{true, false} { // whether the third knows the promoted one as a nonvoter
 			t.Run(fmt.Sprintf("evidence=%v,known=%v", evidence, known), func(t *testing.T) {
@@ -282,9 +282,9 @@ func testUnknownPromotion(t *testing.T, evidence, known bool) {
 	}
 }
 
-// TestOnlyTheLogsOfStrangersCount: who is no voter here is heard when its log is newer, and refused unseen otherwise, so
+// TestUnknownCandidateNeedsNewerLog: who is no voter here is heard when its log is newer, and refused unseen otherwise, so
 // that a server that was taken out cannot raise the term.
-func TestOnlyTheLogsOfStrangersCount(t *testing.T) {
+func TestUnknownCandidateNeedsNewerLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := begin(t, quorumConfig{nodes: 2, pipes: true})
 		leader := tr.leader()

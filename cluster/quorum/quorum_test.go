@@ -270,7 +270,7 @@ func TestEntriesAreBounded(t *testing.T) {
 	}
 }
 
-func TestEachCommandHasItsAnswer(t *testing.T) {
+func TestEachCommandGetsItsOwnResult(t *testing.T) {
 	r := start(t, Options{})
 	errs := r.ProposeEach(context.Background(), []metadata.Command{topic(1), topic(1), topic(2)})
 	if errs[0] != nil || !errors.As(errs[1], new(*metadata.TopicExistsError)) || errs[2] != nil {
@@ -327,8 +327,8 @@ func TestProposalsWaitForRunAndEndWithIt(t *testing.T) {
 	}
 }
 
-// TestCancelledWhileWaiting: what was given up before it was sent is not proposed later.
-func TestCancelledWhileWaiting(t *testing.T) {
+// TestProposalCancelledInQueueIsNotSent: what was given up before it was sent is not proposed later.
+func TestProposalCancelledInQueueIsNotSent(t *testing.T) {
 	q, err := Open(Options{LocalID: 1})
 	if err != nil {
 		t.Fatal(err)
@@ -365,9 +365,9 @@ func TestQueueIsBounded(t *testing.T) {
 	}
 }
 
-// TestLeadershipFlaps: Raft blocks when nobody takes what it says about leadership; a thousand changes pass at once and
+// TestLeadershipFlappingDoesNotBlockRaft: Raft blocks when nobody takes what it says about leadership; a thousand changes pass at once and
 // the last one counts.
-func TestLeadershipFlaps(t *testing.T) {
+func TestLeadershipFlappingDoesNotBlockRaft(t *testing.T) {
 	l := newLeadership()
 	notify, stop, done := make(chan bool), make(chan struct{}), make(chan struct{})
 	go func() {
@@ -393,7 +393,7 @@ func TestLeadershipFlaps(t *testing.T) {
 	<-changed
 }
 
-func TestSubscribersGetEverythingOnce(t *testing.T) {
+func TestSubscribersReceiveEachChangeOnce(t *testing.T) {
 	r := start(t, Options{})
 	r.create(t, 0, 3)
 	s, idle := r.Subscribe(), r.Subscribe()
@@ -439,7 +439,7 @@ func TestSubscribersGetEverythingOnce(t *testing.T) {
 }
 
 // A broker that loses the race to create a topic waits until its partitions have reached the index of the refused command.
-func TestSubscribersReachTheIndexOfARefusedCommand(t *testing.T) {
+func TestSubscribersReachIndexOfRejectedCommand(t *testing.T) {
 	r := start(t, Options{})
 	r.create(t, 0, 1)
 	s := r.Subscribe()
@@ -477,7 +477,7 @@ func TestUnreadableEntryStopsTheNode(t *testing.T) {
 	}
 }
 
-func TestMetricsHaveTheirNames(t *testing.T) {
+func TestMetricNames(t *testing.T) {
 	registry := prometheus.NewRegistry()
 	r := start(t, Options{Dir: t.TempDir(), Registry: registry})
 	r.create(t, 0, 3)

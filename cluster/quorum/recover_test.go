@@ -72,7 +72,7 @@ func TestRecoverFromALostQuorum(t *testing.T) {
 	first.create(t, 20, 21)
 }
 
-func TestDryRunFindsInASnapshotWhatTheRecoveryFinds(t *testing.T) {
+func TestRecoverDryRunMatchesRealRunWithSnapshot(t *testing.T) {
 	dir, _ := populatedDir(t, 2)
 	dry, err := Recover(dir, RecoverOptions{DryRun: true})
 	done, err2 := Recover(dir, RecoverOptions{})
@@ -81,7 +81,7 @@ func TestDryRunFindsInASnapshotWhatTheRecoveryFinds(t *testing.T) {
 	}
 }
 
-func TestSameDiskIsRecoveredToHigherNumbersEachTime(t *testing.T) {
+func TestRepeatedRecoveryOfSameDiskRaisesGenerationAndEpochs(t *testing.T) {
 	began := time.Now()
 	old := start(t, Options{Dir: t.TempDir()})
 	old.create(t, 0, 1)
@@ -124,8 +124,8 @@ func TestRecoverNeedsAMember(t *testing.T) {
 	}
 }
 
-// TestChecksumsOfOldImages are known for a while.
-func TestChecksumsOfOldImages(t *testing.T) {
+// TestChecksumsOfRecentImagesAreKept are known for a while.
+func TestChecksumsOfRecentImagesAreKept(t *testing.T) {
 	var c checksums
 	for i := uint64(1); i <= checksumsKept+10; i++ {
 		c.add(2*i, i)

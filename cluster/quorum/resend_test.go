@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-func TestAFollowerCatchesUpAtOnceAfterAnyAbsence(t *testing.T) {
+func TestFollowerCatchesUpImmediatelyAfterAnyOutage(t *testing.T) {
 	for _, bySnapshot := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			keepNoEntries := func(q *Quorum) { q.tune = func(c *raft.Config) { c.TrailingLogs = 1 } }

@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-func TestStopSparesTheNextStartALongReplay(t *testing.T) {
+func TestShutdownSnapshotAvoidsLongReplay(t *testing.T) {
 	testkit.Slow(t)
 	dir := t.TempDir()
 	for _, step := range []struct{ from, to, inSnapshot int }{

@@ -59,9 +59,9 @@ func TestFollowerCatchesUpBySnapshot(t *testing.T) {
 	})
 }
 
-// TestFollowerThatWasAwayCatchesUpByLog: more entries than Raft keeps by itself after a snapshot come and are put into one
+// TestLaggingFollowerCatchesUpWithoutSnapshot: more entries than Raft keeps by itself after a snapshot come and are put into one
 // while a follower stands still. It needs none of it.
-func TestFollowerThatWasAwayCatchesUpByLog(t *testing.T) {
+func TestLaggingFollowerCatchesUpWithoutSnapshot(t *testing.T) {
 	testkit.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
@@ -144,9 +144,9 @@ func state(t testing.TB, head snapshotHeader, im *metadata.Image) []byte {
 	return b.Bytes()
 }
 
-// TestSnapshotThatLeadsNowhereBeginsAnew: entries that were never committed lie beyond the snapshot, so that the follower
+// TestRepeatedSnapshotWithoutProgressRestartsRaft: entries that were never committed lie beyond the snapshot, so that the follower
 // refuses every append after it (hashicorp/raft issue 697). When the same snapshot comes again, it begins anew.
-func TestSnapshotThatLeadsNowhereBeginsAnew(t *testing.T) {
+func TestRepeatedSnapshotWithoutProgressRestartsRaft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newTestQuorum(t, quorumConfig{nodes: 2, pipes: true})
 		m := tr.start(1, Options{Bootstrap: tr.servers}, nil)
@@ -181,8 +181,8 @@ func TestSnapshotThatLeadsNowhereBeginsAnew(t *testing.T) {
 	})
 }
 
-// TestDamagedSnapshotFromTheLeaderStopsTheNode: it is never an empty cluster.
-func TestDamagedSnapshotFromTheLeaderStopsTheNode(t *testing.T) {
+// TestCorruptSnapshotFromLeaderStopsTheNode: it is never an empty cluster.
+func TestCorruptSnapshotFromLeaderStopsTheNode(t *testing.T) {
 	for _, at := range []int{10, snapshotHeaderLen + 20} {
 		synctest.Test(t, func(t *testing.T) {
 			tr := newTestQuorum(t, quorumConfig{nodes: 2, pipes: true})

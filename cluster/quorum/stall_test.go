@@ -101,7 +101,7 @@ func checkTerms(t *testing.T, q *Quorum) {
 	}
 }
 
-func TestDiskThatDoesNotComeBackIsFatal(t *testing.T) {
+func TestPermanentDiskStallIsFatal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fatal := make(chan error, 1)
 		q, h := openHanging(t, func(err error) { fatal <- err })
@@ -130,8 +130,8 @@ func TestDiskThatDoesNotComeBackIsFatal(t *testing.T) {
 	})
 }
 
-// TestLateWriteThatWaitedIsNotMade: a write that was given up before it began does not happen later.
-func TestLateWriteThatWaitedIsNotMade(t *testing.T) {
+// TestQueuedWriteIsDroppedAfterTimeout: a write that was given up before it began does not happen later.
+func TestQueuedWriteIsDroppedAfterTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &hangingStore{LogStore: raft.NewInmemStore()}
 		s := &logStore{
@@ -214,8 +214,8 @@ func (f *failingStore) StoreLogs(logs []*raft.Log) error {
 	return f.LogStore.StoreLogs(logs)
 }
 
-// TestTheTailIsTheLog: what is kept in memory is what was written last, bounded, and gone with what is deleted.
-func TestTheTailIsTheLog(t *testing.T) {
+// TestEntryCacheMatchesLog: what is kept in memory is what was written last, bounded, and gone with what is deleted.
+func TestEntryCacheMatchesLog(t *testing.T) {
 	s := &logStore{LogStore: raft.NewInmemStore()}
 	disk := &logStore{LogStore: s.LogStore}
 	write := func(from, to, term uint64, size int) {

@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-func TestManySmallCommandsFillASpan(t *testing.T) {
+func TestManySmallCommandsTriggerSnapshot(t *testing.T) {
 	for commands, want := range map[int]bool{1: false, 1000: true} {
 		tr := trimmer{minSpan: spanBytes, due: make(chan struct{}, 1)}
 		for range 70 {

@@ -203,7 +203,7 @@ func describe(t *testing.T, log *commitlog.Log) string {
 	return strings.Join(all, " ")
 }
 
-func TestArchiveWins(t *testing.T) {
+func TestLeaderLogIsRepairedFromArchive(t *testing.T) {
 	const archived = "1:a 1:txn 3:c 3:d"
 	for name, c := range map[string]struct{ setting, local, want string }{
 		"empty":             {backedUp, "", archived},
@@ -234,7 +234,7 @@ func TestArchiveWins(t *testing.T) {
 	}
 }
 
-func TestLeaderServesNobodyWhileItLacksArchivedRecords(t *testing.T) {
+func TestLeaderRejectsRequestsWhileMissingArchivedRecords(t *testing.T) {
 	for want, end := range map[string]func(*archiveBroker){
 		"1:a 3:b": func(s *archiveBroker) { s.archive.away.Store(false) },
 		"1:a 2:x": func(s *archiveBroker) { s.configure("karst.backup", "false") },
@@ -274,7 +274,7 @@ func TestLeaderKeepsItsRecordsIfTheStoreCannotReplaceThem(t *testing.T) {
 }
 
 // The cluster is recovered from an old copy, and producers write before anybody claims the store.
-func TestClaimTakesNoAcknowledgedRecordBack(t *testing.T) {
+func TestStoreClaimLosesNoAcknowledgedRecords(t *testing.T) {
 	for name, c := range map[string]struct {
 		setting      string
 		newer, takes bool
@@ -311,7 +311,7 @@ func TestClaimTakesNoAcknowledgedRecordBack(t *testing.T) {
 	}
 }
 
-func TestCleanElectionNeedsNeitherStoreNorSegments(t *testing.T) {
+func TestCleanElectionReadsNeitherStoreNorSegments(t *testing.T) {
 	for _, local := range []string{"1:a 1:b", "1:a 1:b 2:c"} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newArchiveBroker(t, []metadata.BrokerID{1}, tieredTopic)
@@ -329,7 +329,7 @@ func TestCleanElectionNeedsNeitherStoreNorSegments(t *testing.T) {
 	}
 }
 
-func TestOnlyTheEndOfTieringGivesUpArchivedRecords(t *testing.T) {
+func TestArchivedRecordsAreDroppedOnlyWhenTieringIsDisabled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newArchiveBroker(t, []metadata.BrokerID{1}, tieredTopic, "retention.ms=1")
 		beforePointer := s.im
@@ -366,7 +366,7 @@ func TestOnlyTheEndOfTieringGivesUpArchivedRecords(t *testing.T) {
 	})
 }
 
-func TestEmptyFollowerSkipsWhatIsArchived(t *testing.T) {
+func TestEmptyFollowerSkipsArchivedRecords(t *testing.T) {
 	for name, c := range map[string]struct {
 		setting string
 		away    bool

@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-func TestLoneLeadersAreVisitedOnlyInDoubt(t *testing.T) {
+func TestLeaderCheckSkipsSoleReplicaUnlessUnconfirmed(t *testing.T) {
 	s := newTestBroker(t, vfs.NewMem(1))
 	s.register()
 	s.topic("t", 2, nil)

@@ -77,7 +77,7 @@ func is[E error](err error) bool {
 	return ok
 }
 
-func TestCopyRefusesLocalChanges(t *testing.T) {
+func TestIngestingPartitionRejectsLocalWrites(t *testing.T) {
 	s := newIngestBroker(t, 1, 1)
 	s.mustIngest(0, keyed(t, 1000, "k", "v", 7))
 	p := s.get("c", 0)
@@ -113,7 +113,7 @@ func TestReadOnlyPartitionStillEndsItsTransactions(t *testing.T) {
 	}
 }
 
-func TestCopiesRaiseTheirEpochsTogether(t *testing.T) {
+func TestIngestEpochRaisesAreBatched(t *testing.T) {
 	s := newIngestBroker(t, 3, 1)
 	b := keyed(t, 0, "k", "v", 0)
 	b.SetLeaderEpoch(500)
@@ -134,7 +134,7 @@ func TestCopiesRaiseTheirEpochsTogether(t *testing.T) {
 	}
 }
 
-func TestCopiesEndTogetherOnceTheyAreSynced(t *testing.T) {
+func TestIngestsEndInOneCommandOnceSynced(t *testing.T) {
 	s := newIngestBroker(t, 3, 1)
 	s.mustIngest(0, keyed(t, 0, "k", "v", 0))
 	s.mustIngest(1, keyed(t, 0, "k", "v", 5000)) // open
@@ -163,7 +163,7 @@ func TestCopiesEndTogetherOnceTheyAreSynced(t *testing.T) {
 	}
 }
 
-func TestCopyPausesForItsFollowers(t *testing.T) {
+func TestIngestPausesForLaggingFollowers(t *testing.T) {
 	s := newIngestBroker(t, 1, 1, 2)
 	p, b := s.get("c", 0), keyed(t, 0, "k", "v", 0)
 	if err := s.ingest(0, b); !is[*IngestBacklogError](err) {
@@ -199,9 +199,9 @@ func TestCopyPausesForItsFollowers(t *testing.T) {
 	}
 }
 
-// TestTopicThatReturnsUnderItsIDIsEmpty: the broker sees neither the deletion nor the creation, but
+// TestTopicRecreatedWithSameIDIsEmpty: the broker sees neither the deletion nor the creation, but
 // one change from the old topic to the new one.
-func TestTopicThatReturnsUnderItsIDIsEmpty(t *testing.T) {
+func TestTopicRecreatedWithSameIDIsEmpty(t *testing.T) {
 	for _, down := range []bool{false, true} {
 		s := newIngestBroker(t, 1, 1)
 		s.mustIngest(0, keyed(t, 0, "k", "old", 0))

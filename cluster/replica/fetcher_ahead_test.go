@@ -118,7 +118,7 @@ func TestSmallWriteIsAcknowledgedImmediatelyIfTheLeaderNeedsNoSync(t *testing.T)
 	})
 }
 
-func TestSmallWriteIsAcknowledgedByTheReportOfItsSync(t *testing.T) {
+func TestSmallWriteIsAcknowledgedBySyncReport(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := followsAhead(t)
 		l.syncNow = true
@@ -138,7 +138,7 @@ func TestSmallWriteIsAcknowledgedByTheReportOfItsSync(t *testing.T) {
 	})
 }
 
-func TestBulkResponseWaitsForTheSmallOnesBeforeIt(t *testing.T) {
+func TestBulkResponseWaitsForEarlierMainLaneResponses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := followsAhead(t)
 		if end := l.send(l.bulk, l.grant.Run, 1, 2); end != 0 {
@@ -184,7 +184,7 @@ func TestReceiverAcknowledgesOnlyIfTheWriteCannotBlock(t *testing.T) {
 }
 
 // Preparing a partition can truncate its log, which would delay the responses of all other partitions.
-func TestReceiverPreparesNoPartition(t *testing.T) {
+func TestReceivingGoroutineDoesNotPreparePartitions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := followsAhead(t)
 		for _, name := range []string{"u", "v"} { // the sender blocks in writing the request for u
@@ -230,7 +230,7 @@ func TestFollowerBeginsANewRunAfterAGap(t *testing.T) {
 	})
 }
 
-func TestThrottledFollowerLetsNothingBeSentAhead(t *testing.T) {
+func TestThrottledFollowerDisablesSendAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := followsAhead(t)
 		l.send(l.main, l.grant.Run, 0, 0)

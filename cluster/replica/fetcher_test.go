@@ -109,7 +109,7 @@ func sendUnlessDone[T any](ctx context.Context, to chan<- T, v T) error {
 
 // The sizes and the wait of a follower's requests are those that are set, and so is how long it waits for a leader that
 // says nothing.
-func TestFollowersFetchAsTheyAreSet(t *testing.T) {
+func TestFollowerFetchesUseConfiguredSettings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dials := make(chan fakeLeader)
 		follows(t, FetchSettings{
@@ -142,7 +142,7 @@ func TestFollowersFetchAsTheyAreSet(t *testing.T) {
 	})
 }
 
-func TestPausesAfterAFailedFetchGrowToTheirBound(t *testing.T) {
+func TestFetchBackoffGrowsToMaximum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dials := make(chan time.Time)
 		follows(t, FetchSettings{MaxBackoff: 37 * time.Millisecond}, func(ctx context.Context) (net.Conn, error) {
@@ -162,7 +162,7 @@ func TestPausesAfterAFailedFetchGrowToTheirBound(t *testing.T) {
 }
 
 // Otherwise a write with karst.durability=fsync would wait for that report in vain.
-func TestSyncBeforeAFollowerIsListedIsReported(t *testing.T) {
+func TestSyncBeforeFollowerIsPublishedIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := followsAhead(t)
 		p := s.get("t", 0)
@@ -182,7 +182,7 @@ func TestSyncBeforeAFollowerIsListedIsReported(t *testing.T) {
 
 // If the new log took the records that were fetched for the old one, it could lack those before
 // them, and the gap would look like a result of compaction.
-func TestResponseForAReplacedLogIsNotAppendedToTheNewOne(t *testing.T) {
+func TestResponseForOldLogIsNotAppendedToRebuiltLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := followsAhead(t)
 		old, oldRun := l.get("t", 0), l.grant.Run

@@ -84,7 +84,7 @@ func TestHandoverWaitsForTheWriteInProgress(t *testing.T) {
 	}
 }
 
-func TestHandoverWaitsForTheStateThatTheChangeRequires(t *testing.T) {
+func TestHandoverWaitsForRequiredPartitionEpoch(t *testing.T) {
 	b := newHandoverFixture(t, vfs.NewMem(1))
 	b.pending.PartitionEpoch++
 	if b.doneAfterFetch(0) || b.held.Load() {

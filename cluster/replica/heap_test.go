@@ -12,7 +12,7 @@ import (
 )
 
 // A field in a log, a segment or a partition costs a large broker 100,000 times its size.
-func TestIdleReplicaTakesLittleHeap(t *testing.T) {
+func TestIdleReplicaUsesLittleHeap(t *testing.T) {
 	const partitions, most = 400, 4096
 	path := t.TempDir() // a disk in memory would count too
 	dirs := logkit.OpenDirs(t, storage.DirsOptions{FS: vfs.OS(), Paths: []string{path}})

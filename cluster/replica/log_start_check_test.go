@@ -66,7 +66,7 @@ func TestOnlyAConfirmedLeaderAppliesRetention(t *testing.T) {
 	expect("a log without a role", &Partition{log: log}, 0)
 }
 
-func TestFollowerFreesASegmentThatItsLeaderHasCutElsewhere(t *testing.T) {
+func TestFollowerFreesSegmentWhenLeaderHasOtherSegmentBoundaries(t *testing.T) {
 	s, p := tenRecords(t, nil, 2, 1)
 	stopped, last := time.Unix(0, 0), keyed(t, 10, "k", "v", 0)
 	err := errors.Join(p.raiseLogStart(5), p.log.ApplyRetention(stopped))
@@ -81,7 +81,7 @@ func TestFollowerFreesASegmentThatItsLeaderHasCutElsewhere(t *testing.T) {
 	}
 }
 
-func TestLeaderAdoptsOrRefillsAFollowerThatStartsAboveIt(t *testing.T) {
+func TestLeaderAdoptsHigherFollowerLogStartOrRequestsRebuild(t *testing.T) {
 	batches := func(n int) string { return strconv.Itoa(n * len(keyed(t, 0, "k", "v", 0))) }
 	const century = "3153600000000"
 	for name, c := range map[string]struct {
@@ -109,7 +109,7 @@ func TestLeaderAdoptsOrRefillsAFollowerThatStartsAboveIt(t *testing.T) {
 	}
 }
 
-func TestFollowerPassesOnNoStartThatItDoubts(t *testing.T) {
+func TestFollowerKeepsAgreedStartBelowUnverifiedLogStart(t *testing.T) {
 	for _, agreed := range []int64{0, 3, 5} {
 		_, p := tenRecords(t, nil, 2, 1)
 		a := partition.Action{HighWatermark: 10, LogStart: 5, AgreedStart: agreed}

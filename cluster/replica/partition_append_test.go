@@ -24,7 +24,7 @@ func producerBatch(t *testing.T, sequence int32) batch.Batch {
 	return b
 }
 
-func TestNewLeaderLetsAProducerRetryAGap(t *testing.T) {
+func TestNewLeaderReturnsRetriableErrorForSequenceGap(t *testing.T) {
 	const stored, retry, rejected = "stored", "retry", "refused"
 	b, now := newTestPartition(t, false), testTime
 	b.env.mono = func() time.Time { return now }

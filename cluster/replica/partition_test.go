@@ -85,7 +85,7 @@ func (b *testPartition) append(t testing.TB, n int) Appended {
 	return a
 }
 
-func TestAppendIsCommittedAtOnceWithOneReplica(t *testing.T) {
+func TestAppendIsCommittedImmediatelyWithOneReplica(t *testing.T) {
 	b := newTestPartition(t, false)
 	for i := range int64(3) {
 		a := b.append(t, 2)
@@ -152,7 +152,7 @@ func TestWithFsyncAWriteWithAcks1IsSyncedOnceAFetchWaits(t *testing.T) {
 	}
 }
 
-func TestTurningFsyncOffCommitsWhatWaits(t *testing.T) {
+func TestTurningFsyncOffCommitsUnsyncedRecords(t *testing.T) {
 	b := newTestPartition(t, true)
 	a := b.append(t, 1)
 	var done committed
@@ -207,7 +207,7 @@ func TestRoleChangeEndsEveryWaitOnce(t *testing.T) {
 }
 
 // The high watermark passes under a later leadership of the same broker: what it covers may be other bytes.
-func TestWaitOfAnEarlierLeadershipFails(t *testing.T) {
+func TestCommitWaitFromEarlierLeaderEpochFails(t *testing.T) {
 	b := newTestPartition(t, true)
 	a := b.append(t, 1)
 	b.ApplyRole(led(1, 6))
@@ -240,7 +240,7 @@ func TestDeposedLeaderCannotAppend(t *testing.T) {
 	}
 }
 
-func TestOlderLeadershipIsIgnored(t *testing.T) {
+func TestOlderLeaderEpochIsIgnored(t *testing.T) {
 	b := newTestPartition(t, false)
 	b.ApplyRole(led(2, 4))
 	if leader, epoch := b.Leader(); leader != 1 || epoch != 5 {
@@ -323,7 +323,7 @@ func TestReadChecksEpochsAndRange(t *testing.T) {
 	}
 }
 
-func TestReadTellsWhereHistoriesDiverge(t *testing.T) {
+func TestReadReturnsDivergingEpoch(t *testing.T) {
 	b := newTestPartition(t, false)
 	b.append(t, 3) // epoch 5: 0-2
 	b.ApplyRole(led(1, 8))
@@ -465,7 +465,7 @@ func TestRoleChangeAndDeletionWakeParkedFetches(t *testing.T) {
 	}
 }
 
-func TestDeletedPartitionNeverComesBack(t *testing.T) {
+func TestDeletedPartitionIgnoresNewRole(t *testing.T) {
 	b := newTestPartition(t, false)
 	b.fail(&metadata.UnknownTopicIDError{})
 	b.ApplyRole(led(1, 9))

@@ -9,7 +9,7 @@ import (
 )
 
 // However damage is found, the list of problems and the metric both have it.
-func TestDamageIsListedAndCounted(t *testing.T) {
+func TestCorruptionIsListedAndCounted(t *testing.T) {
 	const segment = "/log/t-0/00000000000000000000.log"
 	whileStopped := func(spoil func([]byte) []byte) func(*testBroker) {
 		return func(s *testBroker) {

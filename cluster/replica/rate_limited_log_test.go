@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestSparseLogCountsWhatItOmits(t *testing.T) {
+func TestRateLimitedLogCountsOmittedLines(t *testing.T) {
 	var out strings.Builder
 	now := testTime
 	l := newRateLimitedLog(slog.New(slog.NewTextHandler(&out, nil)), func() time.Time { return now })

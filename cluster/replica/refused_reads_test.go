@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/storage/mark"
 )
 
-func TestOnlyWholeJumpsCountAsRefused(t *testing.T) {
+func TestOnlyCompleteJumpsCountAsSkippedOffsets(t *testing.T) {
 	var p Partition
 	for _, r := range [][2]int64{{50, 70}, {10, 20}, {10, 20}, {15, 25}, {30, 31}, {0, 70}} {
 		p.noteOutOfRangeRead(mark.Range{From: r[0], To: r[1]})

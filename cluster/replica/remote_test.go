@@ -73,7 +73,7 @@ func (b *tieredPartition) readCommitted(from int64) (ReadResult, error) {
 	return b.Read(ReadRequest{From: from, MaxBytes: 1000, ReadCommitted: true, CurrentEpoch: -1, FetchedEpoch: -1})
 }
 
-func TestAnArchivedTransactionIsAbortedWhereverItsMarkerIs(t *testing.T) {
+func TestArchivedTransactionIsListedAsAbortedWhereverItsMarkerIs(t *testing.T) {
 	txn := files.AbortedTxn{ProducerID: 7, First: 0, Last: 3}
 	for name, read := range map[string]func(*tieredPartition, RemoteRead) (RemoteResult, error){
 		"in the log": func(b *tieredPartition, _ RemoteRead) (RemoteResult, error) { return b.loaded(3) },
@@ -94,7 +94,7 @@ func TestAnArchivedTransactionIsAbortedWhereverItsMarkerIs(t *testing.T) {
 	}
 }
 
-func TestScanWaitsForTheArchiveAndStepsOverItsLastGap(t *testing.T) {
+func TestScanWaitsForArchiveAndSkipsTrailingGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTieredPartition(t)
 		loading, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -119,7 +119,7 @@ func TestScanWaitsForTheArchiveAndStepsOverItsLastGap(t *testing.T) {
 	})
 }
 
-func TestAnUnreadableArchiveIsNeitherOutOfRangeNorDamageOfTheLog(t *testing.T) {
+func TestUnreadableArchiveIsNeitherOutOfRangeNorCorruption(t *testing.T) {
 	b := newTieredPartition(t)
 	b.remote.read = func(RemoteRead) (RemoteResult, error) { return RemoteResult{}, &files.CorruptError{} }
 	for _, remote := range []Remote{b.remote, nil} {
@@ -138,7 +138,7 @@ func TestAnUnreadableArchiveIsNeitherOutOfRangeNorDamageOfTheLog(t *testing.T) {
 	}
 }
 
-func TestASearchFindsARecordThatLeavesTheLogMeanwhile(t *testing.T) {
+func TestTimestampSearchFindsRecordDeletedLocallyDuringSearch(t *testing.T) {
 	b := newTieredPartition(t)
 	b.remote.search = func(q RemoteRange) (commitlog.TimestampOffset, bool, error) {
 		if q.LocalStart == 3 {
@@ -151,7 +151,7 @@ func TestASearchFindsARecordThatLeavesTheLogMeanwhile(t *testing.T) {
 	}
 }
 
-func TestReplicasCompareOnlyWhatTheLeaderHasOnItsDisk(t *testing.T) {
+func TestReplicasCompareOnlyLeadersLocalRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newArchiveBroker(t, []metadata.BrokerID{1}, tieredTopic)
 		p := s.elect("", "1:a 1:b")
@@ -168,7 +168,7 @@ func TestReplicasCompareOnlyWhatTheLeaderHasOnItsDisk(t *testing.T) {
 	})
 }
 
-func TestALocalReadDoesNotAllocate(t *testing.T) {
+func TestLocalReadDoesNotAllocate(t *testing.T) {
 	b := newTestPartition(t, false)
 	b.append(t, 2)
 	// The race detector empties pools at random. Over many runs that stays below one allocation.

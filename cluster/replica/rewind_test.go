@@ -73,7 +73,7 @@ func TestOnlyReplicaKeepsItsRecordsWithoutTheRewoundFile(t *testing.T) {
 	}
 }
 
-func TestLeaderOfAnAdoptedLogCarriesOutTheRewindThatItHasMissed(t *testing.T) {
+func TestLeaderOfAdoptedLogAppliesMissedRewind(t *testing.T) {
 	for _, to := range []int64{0, 1} {
 		s := newIngestBroker(t, 1, 1)
 		s.id = s.topic("adopted", 1, nil)
@@ -101,7 +101,7 @@ func newFollowerWithoutRewoundFile(t *testing.T) *ingestBroker {
 	return s
 }
 
-func TestFollowerWithoutTheRewoundFileSetsItsLogAside(t *testing.T) {
+func TestFollowerWithoutTheRewoundFileQuarantinesItsLog(t *testing.T) {
 	s := newFollowerWithoutRewoundFile(t)
 	s.apply(s.rewindTo(1)) // it leaves only the leader in the ISR
 	for _, p := range s.findFailures().unrewound {
@@ -126,7 +126,7 @@ func TestFollowerWithoutTheRewoundFileKeepsItsRecordsIfItIsElected(t *testing.T)
 	}
 }
 
-func TestRewindEndsTheDifferenceOfTheRecordsThatItRemoves(t *testing.T) {
+func TestRewindClearsDifferenceInTruncatedRecords(t *testing.T) {
 	for to, differs := range []bool{false, false, true} {
 		s := newIngestBroker(t, 1, 1)
 		for offset := range int64(3) {

@@ -97,7 +97,7 @@ func (s *testBroker) put(topic string, partition int32, n int) Appended {
 	return a
 }
 
-func TestSetFollowsTheImage(t *testing.T) {
+func TestSetAppliesMetadataImage(t *testing.T) {
 	s := newTestBroker(t, vfs.NewMem(1))
 	s.register()
 	id := s.topic("t", 2, nil)
@@ -132,7 +132,7 @@ func TestSetFollowsTheImage(t *testing.T) {
 	}
 }
 
-func TestPartitionsElsewhereNameTheirLeader(t *testing.T) {
+func TestPartitionWithoutLocalReplicaReportsItsLeader(t *testing.T) {
 	s := newTestBroker(t, vfs.NewMem(1))
 	s.register()
 	s.apply(
@@ -146,7 +146,7 @@ func TestPartitionsElsewhereNameTheirLeader(t *testing.T) {
 	s.put("t", 1, 1)
 }
 
-func TestRecreatedTopicBeginsAnew(t *testing.T) {
+func TestRecreatedTopicStartsEmpty(t *testing.T) {
 	s := newTestBroker(t, vfs.NewMem(1))
 	s.register()
 	for range 3 {
@@ -163,7 +163,7 @@ func TestRecreatedTopicBeginsAnew(t *testing.T) {
 }
 
 // A topic that was deleted and created again while this broker was down must not get the old one's records.
-func TestRestartDoesNotMixTopicsOfOneName(t *testing.T) {
+func TestRestartDoesNotMixTopicsWithSameName(t *testing.T) {
 	s := newTestBroker(t, vfs.NewMem(1))
 	s.register()
 	id := s.topic("t", 1, nil)
@@ -227,7 +227,7 @@ func TestRestartKeepsRecordsAndRaisesTheEpoch(t *testing.T) {
 	s.put("t", 3, 1)
 }
 
-func TestSettingsReachLogsAndRulesAtOnce(t *testing.T) {
+func TestSettingsApplyImmediatelyToLogsAndBatchRules(t *testing.T) {
 	s := newTestBroker(t, vfs.NewMem(1))
 	s.register()
 	s.topic("t", 1, map[string]string{"max.message.bytes": "2000", "segment.bytes": "1048576"})
@@ -319,7 +319,7 @@ func (i *images) Next(ctx context.Context) (*metadata.Image, metadata.Delta, err
 	return im, metadata.Delta{}, nil
 }
 
-func TestRunAppliesAndWaitersSeeIt(t *testing.T) {
+func TestRunAppliesImagesAndWakesWaiters(t *testing.T) {
 	s := newTestBroker(t, vfs.NewMem(1))
 	s.im, _, _ = s.im.Apply(1, metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: newID()}})
 	im, _, err := s.im.Apply(2, metadata.CreateTopic{ID: newID(), Name: "t", Partitions: [][]metadata.BrokerID{{1}}})
@@ -366,7 +366,7 @@ func (s *testBroker) metrics() map[string]float64 {
 	return got
 }
 
-func TestMetricsOfTopics(t *testing.T) {
+func TestTopicMetrics(t *testing.T) {
 	s := newTestBroker(t, vfs.NewMem(1))
 	s.register()
 	s.topic("t", 2, nil)
@@ -399,9 +399,9 @@ func TestMetricsOfTopics(t *testing.T) {
 	}
 }
 
-func TestLogThatMetAFullDiskIsOpenedLater(t *testing.T) { openedLater(t, syscall.ENOSPC) }
+func TestLogOpenIsRetriedAfterDiskFull(t *testing.T) { openedLater(t, syscall.ENOSPC) }
 
-func TestLogThatGotNoDescriptorIsOpenedLater(t *testing.T) { openedLater(t, syscall.EMFILE) }
+func TestLogOpenIsRetriedAfterTooManyOpenFiles(t *testing.T) { openedLater(t, syscall.EMFILE) }
 
 func openedLater(t *testing.T, resourceErr error) {
 	fs := vfs.NewFaulty(vfs.NewMem(1))

@@ -29,9 +29,9 @@ func (h hook) Handle(context.Context, slog.Record) error {
 // Enabled is part of slog.Handler.
 func (hook) Enabled(context.Context, slog.Level) bool { return true }
 
-// TestPartitionThatComesBackIsNoStray: a broker that starts sets a log aside that it has no part in any more, and is given
+// TestPartitionAssignedAgainIsNotAStray: a broker that starts sets a log aside that it has no part in any more, and is given
 // the partition again in the same moment.
-func TestPartitionThatComesBackIsNoStray(t *testing.T) {
+func TestPartitionAssignedAgainIsNotAStray(t *testing.T) {
 	s := newTestBroker(t, vfs.NewMem(1))
 	s.register()
 	id := s.topic("t", 1, nil)
@@ -75,7 +75,7 @@ func TestPartitionThatComesBackIsNoStray(t *testing.T) {
 	}
 }
 
-func TestLeaderHoldsOnlyAPrefixOfItsOwnLog(t *testing.T) {
+func TestStrayIsCoveredOnlyIfPrefixOfLeaderLog(t *testing.T) {
 	s := newTestBroker(t, vfs.NewMem(1))
 	s.register()
 	id := s.topic("t", 1, nil)
@@ -112,7 +112,7 @@ func reassignWhileFenced(t *testing.T, s *testBroker) uuid.UUID {
 	return id
 }
 
-func TestMovedStrayGoesWithItsTopic(t *testing.T) {
+func TestStrayOfReassignedReplicaIsDeletedWithItsTopic(t *testing.T) {
 	s := newTestBroker(t, vfs.NewMem(1))
 	id := reassignWhileFenced(t, s)
 	s.strays.checkCoverage = func(context.Context, metadata.BrokerID, StrayCoverageRequest) (StrayCoverage, error) {
@@ -129,7 +129,7 @@ func TestMovedStrayGoesWithItsTopic(t *testing.T) {
 	}
 }
 
-func TestBrokerThatWasFencedSetsAsideWhatWasTakenFromIt(t *testing.T) {
+func TestReplicaReassignedWhileFencedIsQuarantined(t *testing.T) {
 	s := newTestBroker(t, vfs.NewMem(1))
 	reassignWhileFenced(t, s)
 	for _, coverage := range []StrayCoverage{CoveragePending, Covered} {
@@ -148,7 +148,7 @@ func TestBrokerThatWasFencedSetsAsideWhatWasTakenFromIt(t *testing.T) {
 	}
 }
 
-func TestMoveThatLeavesOneUncheckedReplicaKeepsTheOthers(t *testing.T) {
+func TestReassignmentToOneUncheckedReplicaKeepsOldLogs(t *testing.T) {
 	type ids = []metadata.BrokerID
 	for _, c := range []struct {
 		before, after ids

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/internal/pace"
 )
 
-func TestThrottleGivesItsRate(t *testing.T) {
+func TestThrottleAchievesConfiguredRate(t *testing.T) {
 	b := &pace.Limiter{Burst: throttleBurst}
 	now := testTime
 	b.SetRate(1000)
@@ -54,7 +54,7 @@ func TestThrottledReplicas(t *testing.T) {
 	}
 }
 
-func TestBytesForTheISRLeaveNoLastingDebt(t *testing.T) {
+func TestISRTrafficLeavesNoLastingThrottleDebt(t *testing.T) {
 	b, now := newTestPartition(t, false), testTime
 	b.env.mono = func() time.Time { return now }
 	b.env.leaderThrottle.SetRate(1000)

@@ -19,7 +19,7 @@ func (c *committed) Committed(_ *CommitWait, err error) {
 }
 
 // A list of waits gives back, for any order of insertions and removals, exactly those up to an end, in order.
-func TestCommitListTakesInOrder(t *testing.T) {
+func TestCommitListReturnsWaitsInOffsetOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var l commitList
 		var model []*CommitWait

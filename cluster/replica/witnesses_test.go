@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/storage/mark"
 )
 
-func TestOnlyAWholeLogOfTheSameDiskIsAWitness(t *testing.T) {
+func TestFormerLogEndRequiresCompleteLogOnSameDisk(t *testing.T) {
 	for name, c := range map[string]struct {
 		mark                                  mark.Mark
 		otherRun, powerLoss, synced, responds bool

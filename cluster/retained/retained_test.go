@@ -29,7 +29,7 @@ func TestMergeNotesKeepsTheNewestOffsetAndTheFirstOutcome(t *testing.T) {
 	}
 }
 
-func TestTopicHasTheBestCopyFirstAndTheNewestDescription(t *testing.T) {
+func TestTopicListsBestLogFirstAndUsesNewestMetadata(t *testing.T) {
 	log := func(partitions int32, index uint64, role wire.PbRetainedLog_Role, end int64) *wire.PbRetainedAnswer {
 		return &wire.PbRetainedAnswer{Logs: []*wire.PbRetainedLog{{
 			TopicId: []byte{1}, Partitions: partitions, MetadataIndex: index, Role: role, End: end, LeftMillis: end,
@@ -49,7 +49,7 @@ func TestTopicHasTheBestCopyFirstAndTheNewestDescription(t *testing.T) {
 	}
 }
 
-func TestObserverKnowsTheLastTopicOfANameOnlyWithoutGaps(t *testing.T) {
+func TestObserverTracksLastTopicOfNameUntilSnapshot(t *testing.T) {
 	first, second := &metadata.Topic{Name: "t", ID: uuid.UUID{1}}, &metadata.Topic{Name: "t", ID: uuid.UUID{2}}
 	o := NewObserver(1)
 	for _, step := range []struct {

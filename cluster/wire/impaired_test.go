@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/cluster/impair"
 )
 
-func TestReportsAndVerdictsSurviveEncoding(t *testing.T) {
+func TestImpairmentMessagesRoundTrip(t *testing.T) {
 	report := impair.Report{
 		DiskFault: impair.MetadataUnwritable, MetadataStall: 1, SyncLatency: 2, TimerDelay: 3, Load: impair.Load{Written: 4, Transferred: 5, Backlog: 6},
 		Peers: []impair.PeerReport{{ID: 1, Responding: true, Lost: 7, RoundTrip: 8}, {ID: 2, Silent: true}, {ID: 3, ReverseSilent: true}},

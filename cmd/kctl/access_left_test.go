@@ -2,7 +2,7 @@ package main
 
 import "testing"
 
-func TestTakingAccessAwaySaysWhatIsLeft(t *testing.T) {
+func TestRevokingAccessWarnsOfRemainingAccess(t *testing.T) {
 	t.Parallel()
 	s := startSecured(t, t.TempDir(), "ssl.client.auth=none", "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
 		"listener.name.sasl_ssl.plain.sasl.jaas.config="+
@@ -36,7 +36,7 @@ func TestTakingAccessAwaySaysWhatIsLeft(t *testing.T) {
 	s.expect("user delete etl --yes", 0, "still authenticate with its password in a JAAS")
 }
 
-func TestAUserWithoutAPasswordMayHaveAnotherLogin(t *testing.T) {
+func TestUserWithoutPasswordMayHaveOtherCredentials(t *testing.T) {
 	t.Parallel()
 	s := startSecured(t, t.TempDir())
 	s.expect("acl create --deny ann --op read --topic t", 0, "!warning")

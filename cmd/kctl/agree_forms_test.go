@@ -242,7 +242,7 @@ func allFormCases() []formCase {
 	return slices.Concat(formCases, ambiguousInputCases, recordCases(), passwordCases(), accessCases(), clusterCases())
 }
 
-func TestEveryFormIsComparedByWhatItStores(t *testing.T) {
+func TestEveryConsoleFormHasAParityCase(t *testing.T) {
 	titles, forms, compared := slices.Collect(maps.Keys(exemptForms)), consoleForms(t), map[string]bool{}
 	for _, c := range allFormCases() {
 		titles = append(titles, c.form)
@@ -257,7 +257,7 @@ func TestEveryFormIsComparedByWhatItStores(t *testing.T) {
 	}
 }
 
-func TestEveryFormSaysWhatKctlSays(t *testing.T) {
+func TestConsoleFormsMatchKctlCommands(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startConsoleHarness(t)
 	for _, c := range allFormCases() {

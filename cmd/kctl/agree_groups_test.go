@@ -104,7 +104,7 @@ func (l *logModel) expectedLagAt(offset int) expectedLag {
 	return want
 }
 
-func TestAllSurfacesAgreeAboutGroups(t *testing.T) {
+func TestKctlConsoleAndMetricsReportSameLag(t *testing.T) {
 	testkit.SlowParallel(t)
 	logs, rnd := []*logModel{{topic: "a"}, {topic: "b"}, {topic: "c"}}, seededRand(t)
 	s := newFakeClockCluster(t, karsttest.Topic("a", 1), karsttest.Topic("b", 1), karsttest.Topic("c", 1))
@@ -220,7 +220,7 @@ func TestRecordThatIsAbortedLaterStopsCountingInTheMetrics(t *testing.T) {
 	testkit.AwaitCostly(t, func() error { return s.checkLagValues(l.expectedLagAt(0)) })
 }
 
-func TestAllSurfacesCountRecordsAtReusedOffsets(t *testing.T) {
+func TestLagIncludesRecordsAtReusedOffsets(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newFakeClockCluster(t, karsttest.Topic("a", 1))
 	write := func(hours time.Duration) {

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-func TestAllSurfacesAgreeAboutMirrors(t *testing.T) {
+func TestKctlAndConsoleReportSameMirrorStatus(t *testing.T) {
 	testkit.SlowParallel(t)
 	rnd, from := seededRand(t), karsttest.Start(t, withFastGroups()...)
 	b := karsttest.Start(t, withConsole(karsttest.Setting("mirror.metadata.refresh.interval.ms", "200"))...)

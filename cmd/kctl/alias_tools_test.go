@@ -60,7 +60,7 @@ func TestHealthCheckNeedsOnlyTheBootstrapAddress(t *testing.T) {
 	}
 }
 
-func TestQuorumAliasShowsEveryBroker(t *testing.T) {
+func TestMetadataQuorumToolShowsEveryBroker(t *testing.T) {
 	c := karsttest.StartCluster(t, 3)
 	quorum := toolAt(t, "kafka-metadata-quorum", c.Bootstrap())
 	quorum("describe --status", 0, `^ClusterId: {14}\S{22}\nLeaderId: +[123]\n(.*\n){4}CurrentVoters: +\[\{"id": \d, "directoryId": "\S{22}", "endpoints": \["`)
@@ -69,7 +69,7 @@ func TestQuorumAliasShowsEveryBroker(t *testing.T) {
 	toolAt(t, "kafka-broker-api-versions", c.Bootstrap())("", 0, `(?s)id: 1 .*Produce.*id: 2 .*Produce.*id: 3 .*Produce`)
 }
 
-func TestTransactionsAlias(t *testing.T) {
+func TestKafkaTransactionsTool(t *testing.T) {
 	testkit.Slow(t)
 	b := karsttest.Start(t, karsttest.Topic("t", 1), karsttest.Setting("transaction.partition.verification.enable", "false"))
 	startHangingTxn(t, b.Bootstrap()[0], "t", 0)

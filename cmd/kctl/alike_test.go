@@ -415,7 +415,7 @@ func takesNames(c *cli.Command) bool {
 	})
 }
 
-func TestEveryCommandHasAKindAndARow(t *testing.T) {
+func TestEveryCommandHasAKindAndATestCase(t *testing.T) {
 	hasRow, hasMissing := map[string]bool{}, map[string]bool{}
 	for _, sc := range scenarios {
 		for _, u := range sc.uses {
@@ -445,7 +445,7 @@ func TestEveryCommandHasAKindAndARow(t *testing.T) {
 }
 
 // Kafka's tools keep Kafka's flags, and serve and storage work on the files of a stopped broker.
-func TestOnlyTheRunnerStopsAtADryRunAndAsks(t *testing.T) {
+func TestOnlyRunChangeHandlesDryRunAndConfirmation(t *testing.T) {
 	files, err := filepath.Glob("internal/*/*.go")
 	if err != nil || len(files) == 0 {
 		t.Fatal(files, err)
@@ -459,7 +459,7 @@ func TestOnlyTheRunnerStopsAtADryRunAndAsks(t *testing.T) {
 	}
 }
 
-func TestCommandsAreAlike(t *testing.T) {
+func TestCommandsFollowConventions(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	for _, sc := range scenarios {
@@ -478,7 +478,7 @@ func TestCommandsAreAlike(t *testing.T) {
 	}
 }
 
-func TestWaitingHasOnePairOfFlags(t *testing.T) {
+func TestWaitFlagsAreConsistentAcrossCommands(t *testing.T) {
 	for line, want := range map[string]string{
 		"topic create t":                  "true false",
 		"topic create t --wait":           "true false",
@@ -512,7 +512,7 @@ func TestWaitingHasOnePairOfFlags(t *testing.T) {
 }
 
 // A script that sets KCTL_OUTPUT for its lists still compares the sentences of other commands.
-func TestSentencesIgnoreTheDefaultFormat(t *testing.T) {
+func TestTextOutputIgnoresKctlOutputVariable(t *testing.T) {
 	dir := t.TempDir()
 	must(t, "", "cluster", "certs", "k1", "--dir", dir)
 	s, out, _ := clitest.Session("", map[string]string{"KCTL_OUTPUT": "json"})

@@ -24,7 +24,7 @@ func (s securedBroker) addUsers(names ...string) {
 	}
 }
 
-func TestAccessThatLeftTheFilesIsNamedAndRemovedOnRequest(t *testing.T) {
+func TestAccessMissingFromManifestsIsReportedAndPrunedOnRequest(t *testing.T) {
 	s := startSecured(t, t.TempDir(), "allow.everyone.if.no.acl.found=true")
 	s.expect(pruneAccess+s.file(s.expect("export", 0)), 0, "nothing to change")
 	s.addUsers("app", "retired")
@@ -119,7 +119,7 @@ func TestPruningAccessSparesTheCallerWithoutAnAuthorizer(t *testing.T) {
 	s.assertAuthenticates("ci", "secret", true, true)
 }
 
-func TestApplyNamesWhatAPipelineMayNotSee(t *testing.T) {
+func TestApplyReportsMissingPermissions(t *testing.T) {
 	s := startSecured(t, t.TempDir())
 	s.addUsers("ci")
 	s.expect("topic create hidden", 0)

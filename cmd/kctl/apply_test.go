@@ -13,7 +13,7 @@ import (
 )
 
 // kctl takes a row's status from the broker's answer; a missing answer is a failure.
-func TestApplyReportsTheBrokersAnswers(t *testing.T) {
+func TestApplyTakesStatusFromBrokerResponses(t *testing.T) {
 	w := startSingleBroker(t, karsttest.Topic("old", 1), karsttest.Topic("fine", 1))
 	file := w.file("topics: [{name: good}, {name: bad, configs: {retention.ms: 7 ages}}]\n---\ntopics: [{name: old, partitions: 2, " +
 		"configs: {segment.ms: soon}}, {name: fine, configs: {segment.ms: 2 days}}]")
@@ -73,7 +73,7 @@ func TestAlterConfigsRestoresTheDefaultMinISR(t *testing.T) {
 	}
 }
 
-func TestApplyChangesADefaultAndItsExceptionsTogether(t *testing.T) {
+func TestApplyChangesADefaultAndItsOverridesTogether(t *testing.T) {
 	w := startSingleBroker(t, karsttest.Topic("t", 1))
 	w.expect("apply -f "+w.file("topics: [{name: t, configs: {retention.ms: 7d, compression.type: zsdt}}]\n"+
 		"configs: [{resource: broker default, set: {log.retention.ms: 1d}}]"), exit.Usage,

@@ -37,7 +37,7 @@ func testTree() []*cli.Command {
 	return commands(s)
 }
 
-func TestFlagsMayStandAnywhere(t *testing.T) {
+func TestFlagsMayAppearAnywhere(t *testing.T) {
 	tree := testTree()
 	want := cmdline.Invocation{
 		Flags: []cmdline.FlagValue{
@@ -71,8 +71,8 @@ func TestFlagsMayStandAnywhere(t *testing.T) {
 	}
 }
 
-// TestAnyInterleavingParsesAlike: moving flags among the words of a line changes nothing, for every command.
-func TestAnyInterleavingParsesAlike(t *testing.T) {
+// TestFlagPositionDoesNotAffectParsing: moving flags among the words of a line changes nothing, for every command.
+func TestFlagPositionDoesNotAffectParsing(t *testing.T) {
 	tree := testTree()
 	paths := leafPaths(tree, nil)
 	rapid.Check(t, func(t *rapid.T) {
@@ -150,7 +150,7 @@ func leafPaths(tree []*cli.Command, above []string) []leafPath {
 	return out
 }
 
-func TestFlagsOfTwoKindsInFrontOfTheCommand(t *testing.T) {
+func TestAmbiguousFlagsBeforeTheCommandAreResolved(t *testing.T) {
 	tree := testTree()
 	for line, want := range map[string]string{
 		"--partitions topic describe t":          "kctl topic describe --partitions=true -- t",
@@ -170,7 +170,7 @@ func TestFlagsOfTwoKindsInFrontOfTheCommand(t *testing.T) {
 	}
 }
 
-func TestMistakesInTheLineAreUsageErrors(t *testing.T) {
+func TestInvalidCommandLinesAreUsageErrors(t *testing.T) {
 	for _, tt := range []struct{ line, want string }{
 		{"topic create t --partition 3", "did you mean --partitions?"},
 		{"topic list --outptu json", "did you mean --output?"},
@@ -196,7 +196,7 @@ func TestMistakesInTheLineAreUsageErrors(t *testing.T) {
 	}
 }
 
-func TestArgumentsBehindDashesAreNotFlags(t *testing.T) {
+func TestArgumentsAfterDoubleDashAreNotFlags(t *testing.T) {
 	inv, err := cmdline.Parse(testTree(), []string{"produce", "-k", "--", "--", "--weird"})
 	if err != nil {
 		t.Fatal(err)
@@ -333,7 +333,7 @@ func TestErrorsHaveExitStatusAndAdvice(t *testing.T) {
 	}
 }
 
-func TestOnlyABrokenStdoutIsASuccess(t *testing.T) {
+func TestBrokenPipeIsSuccessOnlyOnStdout(t *testing.T) {
 	s, _, _ := testkit.Session("", nil)
 	if stdout, broker := s.Exit(&os.PathError{Err: syscall.EPIPE}), s.Exit(&net.OpError{Err: syscall.EPIPE}); stdout != 0 || broker == 0 {
 		t.Errorf("a broken pipe exits with %d on stdout and with %d on a connection", stdout, broker)

@@ -72,7 +72,7 @@ func (a *auditedBroker) user(name string, grants ...string) harness {
 	return a.as(name, "secret")
 }
 
-func TestAuditLogHasEachOrderOnceWithItsOutcome(t *testing.T) {
+func TestAuditLogRecordsEachChangeOnceWithItsOutcome(t *testing.T) {
 	a := startAudited(t)
 	a.expect("topic create t -p 2", 0)
 	a.fill("t", "v", 5, 5)
@@ -122,7 +122,7 @@ func TestAuditLogHasEachOrderOnceWithItsOutcome(t *testing.T) {
 	a.expectChanges("done KarstResetGroup live .*t-1 to 2")
 }
 
-func TestEverydayCommandsCauseNoRefusal(t *testing.T) {
+func TestCommonCommandsCauseNoAuthorizationDenials(t *testing.T) {
 	a := startAudited(t)
 	owner := a.user("owner", "--op all --topic a-*,dlq.a --group a-*")
 	writer := a.user("writer", "--role producer --topic a-*")
@@ -174,7 +174,7 @@ func TestEverydayCommandsCauseNoRefusal(t *testing.T) {
 	}
 }
 
-func TestRestoreUnderAnotherNameNamesItsNewReaders(t *testing.T) {
+func TestRestoreUnderNewNameListsUsersWhoGainReadAccess(t *testing.T) {
 	a := startAudited(t)
 	a.expect("topic create pay", 0)
 	a.user("ann", "--op read --topic *")

@@ -51,7 +51,7 @@ func (w harness) assertRecordCount(topic string, want int) {
 }
 
 // `kctl` calls a restore done only if the controller reports it so, and clients can write at once.
-func TestBackupCommandsSayWhatClientsSee(t *testing.T) {
+func TestBackupCommandOutputMatchesClientView(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	dir := t.TempDir()
@@ -143,7 +143,7 @@ func TestClusterWhoseRestoreHasFailedIsUnhealthy(t *testing.T) {
 	}
 }
 
-func TestDamagedBackupIsNeverCalledDone(t *testing.T) {
+func TestRestoreOfCorruptBackupIsNeverReportedDone(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	dir := t.TempDir()
@@ -198,7 +198,7 @@ func TestDamagedBackupIsNeverCalledDone(t *testing.T) {
 	w.expect("consume rest -s start --exit -o json", 0, `"offset": ?100\b`)
 }
 
-func TestMissingPermissionIsNamed(t *testing.T) {
+func TestMissingObjectStorePermissionIsReported(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	s3 := s3test.Start(t)

@@ -69,7 +69,7 @@ func TestBenchOfTransactions(t *testing.T) {
 	}
 }
 
-func TestBenchLeavesOutTheWarmUp(t *testing.T) {
+func TestBenchExcludesWarmUp(t *testing.T) {
 	w, cpu := startSingleBroker(t, karsttest.Topic("t", 2)), ""
 	if runtime.GOOS == "linux" {
 		cpu = fmt.Sprint(" --broker-cpu ", os.Getpid())
@@ -88,7 +88,7 @@ func TestBenchLeavesOutTheWarmUp(t *testing.T) {
 	}
 }
 
-func TestRawBenchLogsIn(t *testing.T) {
+func TestRawBenchAuthenticates(t *testing.T) {
 	s := startSecured(t, t.TempDir())
 	s.expect("topic create t", 0)
 	s.expect("user create app --password-file "+s.file("pw"), 0)

@@ -29,8 +29,8 @@ func assertNoCanary(t *testing.T, source, text string) {
 	}
 }
 
-// TestSecretsOfWrongSettingsStayHidden covers the messages about settings that are broken, misspelled or given twice.
-func TestSecretsOfWrongSettingsStayHidden(t *testing.T) {
+// TestErrorsForInvalidSettingsRevealNoSecrets covers the messages about settings that are broken, misspelled or given twice.
+func TestErrorsForInvalidSettingsRevealNoSecrets(t *testing.T) {
 	w := harness{T: t}
 	lines := []string{
 		"ssl.keystore.pasword=" + canary, "SSL.KEY.PASSWORD=" + canary, "config.providers.vault.param.token=" + canary,

@@ -16,7 +16,7 @@ import (
 )
 
 // Nagios and NRPE read only the first line of stdout.
-func TestCheckPrintsItsVerdictToStdout(t *testing.T) {
+func TestCheckPrintsItsResultToStdout(t *testing.T) {
 	t.Parallel()
 	w := startSingleBroker(t, karsttest.Topic("t", 1))
 	w.fill("t", "x", 3)

@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/ops/logread"
 )
 
-func TestFetchPassesTheSegmentsThatCompactionHasEmptied(t *testing.T) {
+func TestFetchSkipsSegmentsEmptiedByCompaction(t *testing.T) {
 	w := startSingleBroker(t, karsttest.Setting("log.cleaner.backoff.ms", "50"))
 	w.expect("topic create t -p 1 -c segment.bytes=1MiB", 0)
 	cl, value := w.client(), make([]byte, 600<<10) // a segment for each record

@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-func TestMemberSaysWhatWasDeletedBeforeItBegan(t *testing.T) {
+func TestGroupConsumerReportsRecordsDeletedBeforeItStarted(t *testing.T) {
 	w := startSingleBroker(t, karsttest.Topic("t", 2))
 	w.fill("t", "v", 6, 4)
 	w.commit("behind", "t", 1, 2)
@@ -35,7 +35,7 @@ func (f onWrite) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func TestMemberFailsIfATrimOvertakesIt(t *testing.T) {
+func TestGroupConsumerFailsIfUnreadRecordsAreTrimmed(t *testing.T) {
 	const records = 6
 	value := make([]byte, 900<<10) // a fetch has room for one
 	_, _ = rand.Read(value)

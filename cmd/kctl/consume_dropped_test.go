@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-func TestConsumersOutliveBeingDroppedFromTheirGroup(t *testing.T) {
+func TestConsumersRejoinAfterRemovalFromTheirGroup(t *testing.T) {
 	for _, line := range []string{
 		"consume t -g g -s start --follow -n 3",
 		"kafka-console-consumer --topic t --group g --from-beginning --max-messages 3",

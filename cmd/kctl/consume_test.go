@@ -92,7 +92,7 @@ func TestASearchAndItsInversionPrintEveryRecordOnce(t *testing.T) {
 	w.expect("consume t --invert", 2, "--invert requires")
 }
 
-func TestPositionBehindAnOpenTransactionIsWithinTheLog(t *testing.T) {
+func TestOffsetPastAnOpenTransactionIsInRange(t *testing.T) {
 	t.Parallel()
 	w := startSingleBroker(t, karsttest.Topic("t", 1))
 	w.fill("t", "read", 1)

@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// TestCommandsOfTheDocsRun runs the shell blocks of pages, and their staging, against a broker.
-func TestCommandsOfTheDocsRun(t *testing.T) {
+// TestCommandsInDocsRun runs the shell blocks of pages, and their staging, against a broker.
+func TestCommandsInDocsRun(t *testing.T) {
 	testkit.Slow(t)
 	blocks := regexp.MustCompile("(?s)```sh\n(.*?)```|<!-- staging:\n(.*?)-->")
 	for page, prelude := range map[string]string{

@@ -21,8 +21,8 @@ import (
 
 var update = flag.Bool("update", false, "regenerate the reference pages and the list of JSON keys")
 
-// TestDocsAreTheBinarys: the reference pages say what the commands' own help says.
-func TestDocsAreTheBinarys(t *testing.T) {
+// TestDocsMatchCommandHelp: the reference pages say what the commands' own help says.
+func TestDocsMatchCommandHelp(t *testing.T) {
 	var own, kafkas []*cli.Command
 	for _, c := range testTree() {
 		if strings.HasPrefix(c.Name, "kafka-") {
@@ -56,7 +56,7 @@ func TestDocsListEveryFinding(t *testing.T) {
 
 // Scripts depend on the JSON keys. The file holds what -o schema prints for each command, so a key
 // cannot go, or get another description, without a visible change.
-func TestDocsOfJSONKeysStay(t *testing.T) {
+func TestDocsOfJSONKeysAreUnchanged(t *testing.T) {
 	var b strings.Builder
 	for _, p := range leafPaths(testTree(), nil) {
 		if cmdline.FindFlag(p.leaf.Flags, "no-headers") == nil {

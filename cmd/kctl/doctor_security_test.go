@@ -19,7 +19,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-func TestDoctorFindsAnOpenBrokerAndKeepsItsStatus(t *testing.T) {
+func TestDoctorReportsUnsecuredBrokerWithoutChangingExitStatus(t *testing.T) {
 	startSingleBroker(t, karsttest.OnDisk(t.TempDir())).expect("doctor --security", exit.OK, "nothing to do", "!info")
 
 	const all = "0.0.0.0:0" // the listener must be open to other machines, but only this one connects
@@ -32,7 +32,7 @@ func TestDoctorFindsAnOpenBrokerAndKeepsItsStatus(t *testing.T) {
 }
 
 // Every place that can hold a secret or a record holds a canary.
-func TestBundleHoldsNoSecretAndNoRecord(t *testing.T) {
+func TestSupportBundleContainsNoSecretsOrRecords(t *testing.T) {
 	data, certs := t.TempDir(), t.TempDir()
 	s := startSecured(t, certs, "karst.data="+data, "num.partitions=2", "delegation.token.secret.key=canary-token-key",
 		"karst.admin.user=canary-admin", "karst.admin.password=canary-admin-password", "no.such.option=canary-unknown",

@@ -24,7 +24,7 @@ func TestDoctorComparesClocks(t *testing.T) {
 }
 
 // The checklist names what it cannot check, and a user who may not look does not pass it.
-func TestDoctorTellsWhatItCannotCheckForProduction(t *testing.T) {
+func TestDoctorListsProductionChecksThatItCannotRun(t *testing.T) {
 	s := startSecured(t, t.TempDir(), "allow.everyone.if.no.acl.found=false")
 	s.expect("doctor --production", exit.Unhealthy, "small-cluster", "no-backups", "check-yourself +alerts",
 		"check-yourself +hosts")
@@ -39,7 +39,7 @@ func TestDoctorTellsWhatItCannotCheckForProduction(t *testing.T) {
 	ann.expect("doctor --production --only security-unknown", exit.Unhealthy, "security-unknown")
 }
 
-func TestDoctorChecksTheHostWithoutALogin(t *testing.T) {
+func TestDoctorChecksHostWithoutValidCredentials(t *testing.T) {
 	s := startSecured(t, t.TempDir())
 	unauthenticated, unwritable := s.as("nobody", "wrong"), s.file("no directory")
 	unauthenticated.expect("doctor --production --data "+unwritable, exit.Unhealthy, "slow-sync", "not-checked +the cluster")

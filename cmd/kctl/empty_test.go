@@ -46,7 +46,7 @@ func TestAnEmptyFlagSelectsNothingAndTurnsNothingOff(t *testing.T) {
 	}
 }
 
-func TestEmptyValuesAreRefusedBeforeAnyConnection(t *testing.T) {
+func TestEmptyValuesAreRejectedBeforeConnecting(t *testing.T) {
 	w := harness{T: t}
 	mute, err := net.Listen("tcp", "127.0.0.1:0")
 	w.check(err)

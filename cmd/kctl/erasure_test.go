@@ -142,7 +142,7 @@ func TestATombstoneErasesNoOtherKey(t *testing.T) {
 	w.assertLiveKeys("types", avroKey(3, 7))
 }
 
-func TestAnIncompleteSearchFailsTheTombstone(t *testing.T) {
+func TestTombstoneFailsIfKeySearchIsIncomplete(t *testing.T) {
 	t.Parallel()
 	w := startSingleBroker(t, compacted("t", 3), compacted("foreign", 1), karsttest.Setting("authorizer.class.name", "karst"),
 		karsttest.Setting("allow.everyone.if.no.acl.found", "true"))

@@ -57,9 +57,9 @@ Invoke-Expression() { grep -c Register-ArgumentCompleter; }
 fpath=(. .)
 `
 
-// TestExamplesOfTheHelpRun takes the examples from each command's --help and runs them in bash against three brokers. Only
+// TestHelpExamplesRun takes the examples from each command's --help and runs them in bash against three brokers. Only
 // addresses and absolute paths are replaced, by those of the test. testdata/examples.txtar has the files they name.
-func TestExamplesOfTheHelpRun(t *testing.T) {
+func TestHelpExamplesRun(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	e := newExamples(t)

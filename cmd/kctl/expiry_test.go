@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-func TestExpiryOfOffsetsIsForetoldAndRecordedAndSkipsAPause(t *testing.T) {
+func TestOffsetExpiryIsPredictedRecordedAndIgnoresDowntime(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newFakeClockCluster(t, karsttest.Topic("t", 1, "retention.ms", "-1"), karsttest.Setting("offsets.retention.minutes", "8"),
 		karsttest.Setting("offsets.retention.check.interval.ms", "50"), karsttest.OnDisk(t.TempDir()))

@@ -54,7 +54,7 @@ func kafkaLogDir(t *testing.T) string {
 	}
 }
 
-func TestFilesOfKafkaAreRead(t *testing.T) {
+func TestKafkaLogFilesAreReadable(t *testing.T) {
 	root := kafkaLogDir(t)
 	logs, err := filepath.Glob(filepath.Join(root, "*", "plain-0"))
 	if err != nil || len(logs) == 0 {
@@ -85,7 +85,7 @@ func TestFilesOfKafkaAreRead(t *testing.T) {
 	}
 }
 
-func TestDamageIsFoundAndIsAnExitStatus(t *testing.T) {
+func TestCorruptionIsDetectedAndSetsExitStatus(t *testing.T) {
 	root := kafkaLogDir(t)
 	found, _ := filepath.Glob(filepath.Join(root, "*", "stamped-0"))
 	dir := filepath.Join(root, "stamped-0")
@@ -126,7 +126,7 @@ func TestDataOfARunningBrokerIsNotVerified(t *testing.T) {
 }
 
 // A broker that goes away in the middle is an error in bounded time.
-func TestAProducerGivesUpWhenNobodyAnswers(t *testing.T) {
+func TestProduceTimesOutWhenBrokerIsGone(t *testing.T) {
 	// On a busy machine the first record may miss a short timeout too. That shows nothing, so the
 	// test begins again with a longer one.
 	for timeout := 500 * time.Millisecond; timeout < time.Minute; timeout *= 2 {

@@ -28,7 +28,7 @@ func TestHelpHasHeadingsAndOneLineForKafkasTools(t *testing.T) {
 	}
 }
 
-func TestGuessesLeadToRealCommands(t *testing.T) {
+func TestCommandHintsNameExistingCommands(t *testing.T) {
 	for guess, want := range map[string]string{
 		"status": "`kctl cluster status`", "lag": "`kctl group list --sort lag`", "nodes": "`kctl broker list`",
 		"broker decommission 4": "`kctl cluster decommission`", "broker remove 4": "`kctl cluster remove`",
@@ -120,7 +120,7 @@ func TestListsAreSorted(t *testing.T) {
 	}
 }
 
-func TestTablesFitATerminalAndStayWholeInPipes(t *testing.T) {
+func TestTablesFitTerminalAndKeepAllColumnsInPipes(t *testing.T) {
 	w := startSingleBroker(t, withFastGroups()...)
 	w.expect("topic create orders -p 3 -c min.insync.replicas=1 -c cleanup.policy=compact,delete", 0)
 	w.expect("topic create payments -p 1", 0)

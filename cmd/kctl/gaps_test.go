@@ -62,7 +62,7 @@ func TestDoctorWarnsIfNoBrokerDescribesTheCluster(t *testing.T) {
 }
 
 // A broker lists its own requests only to kctl, so to any other client it looks like Apache Kafka.
-func TestABrokerWithoutKarstsRequestsIsNoFailure(t *testing.T) {
+func TestBrokerWithoutPrivateAPIsIsNotAFailure(t *testing.T) {
 	t.Parallel()
 	cl := startSingleBroker(t).client(kgo.MaxVersions(nil))
 	if _, err := (ops.Client{Kafka: cl}).Survey(t.Context()); !fault.IsUnsupported(err) {
@@ -70,7 +70,7 @@ func TestABrokerWithoutKarstsRequestsIsNoFailure(t *testing.T) {
 	}
 }
 
-func TestEveryFailedRequestLeavesAGap(t *testing.T) {
+func TestEveryFailedRequestIsReportedAsNotChecked(t *testing.T) {
 	t.Parallel()
 	w := startSingleBroker(t)
 	w.expect("topic create t", 0)
@@ -100,7 +100,7 @@ func TestEveryFailedRequestLeavesAGap(t *testing.T) {
 	}
 }
 
-func TestDoctorSaysWhatItsUserMayNotCheck(t *testing.T) {
+func TestDoctorReportsChecksDeniedByACLs(t *testing.T) {
 	t.Parallel()
 	s := startSecured(t, t.TempDir())
 	s.expect("topic create t", 0)
@@ -110,7 +110,7 @@ func TestDoctorSaysWhatItsUserMayNotCheck(t *testing.T) {
 		"info +not-checked +settings of 1 topic", "not everything could be checked", "!nothing to do")
 }
 
-func TestAddressesOfSeveralClusters(t *testing.T) {
+func TestBootstrapAddressesOfDifferentClustersAreDetected(t *testing.T) {
 	t.Parallel()
 	first, second := startSingleBroker(t), newHarness(t, karsttest.Start(t).Bootstrap()[0])
 	both := first
@@ -134,7 +134,7 @@ func (w harness) awaitStatus(line string, want int, texts ...string) {
 	})
 }
 
-func TestMirrorThatIsCutOffIsNotCaughtUp(t *testing.T) {
+func TestDisconnectedMirrorIsNotReportedCaughtUp(t *testing.T) {
 	t.Parallel()
 	m := startMirrorPair(t, karsttest.Topic("orders", 1))
 	m.create("")

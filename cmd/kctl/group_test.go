@@ -52,7 +52,7 @@ func TestRestoredOffsetsStayWithTheirGroups(t *testing.T) {
 	}
 }
 
-func TestOffsetChangesReportWhatHappened(t *testing.T) {
+func TestOffsetChangesReportTheirOutcome(t *testing.T) {
 	w := startSingleBroker(t, karsttest.Topic("t", 2))
 	w.fill("t", "v", 10, 10)
 	w.commit("a", "t", 1, 1)
@@ -86,7 +86,7 @@ func TestOffsetChangesReportWhatHappened(t *testing.T) {
 	w.expect("group reset a --to 3 --live", exit.Precondition, "without joining the group")
 }
 
-func TestResetsSayWhereTheyDoNotHold(t *testing.T) {
+func TestOffsetResetWarnsWhereItWillNotTakeEffect(t *testing.T) {
 	w := startSingleBroker(t, karsttest.Topic("t", 3))
 	w.fill("t", "v", 5, 0, 5)
 	w.commit("g", "t", 1)
@@ -107,7 +107,7 @@ func TestResetsSayWhereTheyDoNotHold(t *testing.T) {
 	})
 }
 
-func TestLiveResetNamesMembersThatStayAway(t *testing.T) {
+func TestLiveResetReportsMembersThatDoNotRejoin(t *testing.T) {
 	w := startSingleBroker(t, karsttest.Topic("t", 1))
 	w.fill("t", "v", 5)
 	w.joinClassic("g", "t").commitAt(4)

@@ -98,7 +98,7 @@ func TestDoctorHealthAndConsoleAgree(t *testing.T) {
 }
 
 // A monitoring user may neither read topics nor describe transactional ids.
-func TestHangingTransactionsAreToldFromLiveOnesUnderACLs(t *testing.T) {
+func TestHangingAndLiveTransactionsAreDistinguishedUnderACLs(t *testing.T) {
 	testkit.Slow(t)
 	s := startSecured(t, t.TempDir(), "transaction.partition.verification.enable=false")
 	s.expect("topic create t -p 2", 0)
@@ -123,7 +123,7 @@ func TestHangingTransactionsAreToldFromLiveOnesUnderACLs(t *testing.T) {
 	monitor.expect("doctor --only hanging-transaction", 0)
 }
 
-func TestHealthDoesNotCountAdviceAsAReason(t *testing.T) {
+func TestHealthDoesNotListAdviceAsFailureReason(t *testing.T) {
 	w := startSingleBroker(t)
 	w.expect("topic create t -c unclean.leader.election.enable=true", 0)
 	w.expect("cluster health --brokers 2", exit.Unhealthy, "unclean-elections", `UNHEALTHY \(1 reason\)`)

@@ -40,7 +40,7 @@ func TestHelpFitsEightyColumns(t *testing.T) {
 	}
 }
 
-func TestDetailsFollowFlagsAndExamples(t *testing.T) {
+func TestHelpPrintsDetailsAfterFlagsAndExamples(t *testing.T) {
 	var page bytes.Buffer
 	for _, p := range leafPaths(testTree(), nil) {
 		if p.names[0] == "consume" {
@@ -57,7 +57,7 @@ func TestDetailsFollowFlagsAndExamples(t *testing.T) {
 	}
 }
 
-func TestHabitsOfOtherTools(t *testing.T) {
+func TestSynonymsAndShortFormsRunTheSameCommand(t *testing.T) {
 	for habit, command := range map[string]string{
 		"--version": "version", "-v": "version", "topic ls -h": "topic list -h", "topics rm -h": "topic delete -h",
 		"explain 19": "explain error 19", "explain not_controller": "explain error 41", "explain retention.ms": "explain config retention.ms",

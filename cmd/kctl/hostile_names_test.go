@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-func TestANameForgesNoRowAndSteersNoTerminal(t *testing.T) {
+func TestNamesCannotInjectRowsOrTerminalEscapes(t *testing.T) {
 	const name = "g\x1b]0;x\a\nforged-row\u009b\x7f\uffff"
 	w := startSingleBroker(t, karsttest.Topic("t", 1))
 	w.fill("t", "x", 2)

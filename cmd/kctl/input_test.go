@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-func TestEveryCommandReadsSettingsByOneRule(t *testing.T) {
+func TestEveryCommandParsesSettingsTheSameWay(t *testing.T) {
 	w := startSingleBroker(t, karsttest.Topic("t", 1))
 	const tool = " --entity-type topics --entity-name t --alter --add-config "
 	commands := func(setting, topic string) []string {
@@ -54,7 +54,7 @@ func TestEveryCommandReadsSettingsByOneRule(t *testing.T) {
 	}
 }
 
-func TestTimestampIsStoredAsGivenOrRefused(t *testing.T) {
+func TestTimestampIsStoredAsGivenOrRejected(t *testing.T) {
 	w := startSingleBroker(t, karsttest.Topic("t", 1))
 	produce := func(text string) []string {
 		return []string{
@@ -78,7 +78,7 @@ func TestTimestampIsStoredAsGivenOrRefused(t *testing.T) {
 	}
 }
 
-func TestTimesBefore1970MeanTheStart(t *testing.T) {
+func TestTimesBefore1970SelectTheLogStart(t *testing.T) {
 	w := startSingleBroker(t, karsttest.Topic("t", 1))
 	w.fill("t", "v", 3)
 	const reset = "kafka-consumer-groups --group g --topic t --reset-offsets --execute "
@@ -117,7 +117,7 @@ func (w harness) topicID(name string) [16]byte {
 	return topics[name].ID
 }
 
-func TestSavedOutputOfKafkasToolsIsNamed(t *testing.T) {
+func TestSavedKafkaToolOutputIsRecognizedAsInvalidInput(t *testing.T) {
 	w := startSingleBroker(t, karsttest.Topic("t", 1))
 	w.commit("g", "t", 0)
 	plan := w.file(`{"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[1]}]}`)
@@ -141,7 +141,7 @@ func TestSavedOutputOfKafkasToolsIsNamed(t *testing.T) {
 	}
 }
 
-func TestClientFilesMeanWhatTheirOwnProgramsRead(t *testing.T) {
+func TestClientFilesAreParsedLikeJavaAndLibrdkafka(t *testing.T) {
 	const module = "org.apache.kafka.common.security.plain.PlainLoginModule required"
 	s := startSecured(t, t.TempDir(), "super.users=User:ann;User:bob;User:cy;User:di",
 		"listener.name.sasl_plaintext.plain.sasl.jaas.config="+module+` user_ann="a/b" user_bob="b\\t\\" user_cy="@c" user_di="grün";`)

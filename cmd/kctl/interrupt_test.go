@@ -53,7 +53,7 @@ func TestEveryWaitForInputEndsAtAnInterrupt(t *testing.T) {
 	}
 }
 
-func TestARefusedRecordIsReportedWhileTheInputIsQuiet(t *testing.T) {
+func TestRejectedRecordIsReportedWhileStdinIsIdle(t *testing.T) {
 	w := startSingleBroker(t)
 	w.expect("topic create t -c cleanup.policy=compact", 0)
 	s, _, errOut := testkit.Session("", nil)

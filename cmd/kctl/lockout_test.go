@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 )
 
-func TestAccessChangesDoNotSurprise(t *testing.T) {
+func TestRiskyAccessChangesAreRejectedOrWarnedAbout(t *testing.T) {
 	s := startSecured(t, t.TempDir(), "super.users=User:ANONYMOUS")
 	secret := s.file("secret")
 	password := " --password-file " + secret

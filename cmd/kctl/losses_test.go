@@ -33,7 +33,7 @@ func (w harness) fillAged(topic string, days ...int) {
 	}
 }
 
-func TestASettingThatDeletesRecordsIsALoss(t *testing.T) {
+func TestSettingThatDeletesRecordsRequiresConfirmation(t *testing.T) {
 	w := startSingleBroker(t, karsttest.Setting("log.retention.hours", "240"), karsttest.Topic("empty", 1))
 	for _, topic := range []string{"plain", "kept -c retention.ms=-1", "table -c cleanup.policy=compact"} {
 		w.expect("topic create "+topic, 0)
@@ -78,7 +78,7 @@ func TestASettingThatDeletesRecordsIsALoss(t *testing.T) {
 	w.expect("kafka-configs --alter --topic plain --add-config retention.ms=30", 0, "warning: plain will lose")
 }
 
-func TestEveryDeletionOfRecordsNamesTheGroupsThatLoseThem(t *testing.T) {
+func TestEveryRecordDeletionListsAffectedGroups(t *testing.T) {
 	w := startSingleBroker(t, karsttest.Topic("t", 1))
 	w.fill("t", "v", 10)
 	w.commit("slow", "t", 2)
@@ -107,7 +107,7 @@ func (w harness) setShareStartOffset(group, topic string, at int64) {
 	})
 }
 
-func TestALossThatTheUserMayNotSeeIsUnknown(t *testing.T) {
+func TestDataLossHiddenByACLsIsReportedAsUnknown(t *testing.T) {
 	root := startSecured(t, t.TempDir())
 	root.expect("topic create t", 0)
 	root.fillAged("t", 3, 0)
@@ -127,7 +127,7 @@ func TestALossThatTheUserMayNotSeeIsUnknown(t *testing.T) {
 	u.expect("topic alter t -c retention.bytes=1", 0, "about 2 records")
 }
 
-func TestADeletionRefusesAPatternThatIsWiderThanItLooks(t *testing.T) {
+func TestDeleteRejectsUnexpectedlyBroadPattern(t *testing.T) {
 	w := startSingleBroker(t)
 	w.expect("topic create test-a latest-prices tmp-old", 0)
 	for _, pattern := range []string{"test-.*", "q*", "test-.*$", "test-.*|x", "(test-.*)", "tmp|", "^", "test-.*?"} {
@@ -142,7 +142,7 @@ func TestADeletionRefusesAPatternThatIsWiderThanItLooks(t *testing.T) {
 	}
 }
 
-func TestAPatternDeletesNoTopicOfARegistry(t *testing.T) {
+func TestDeleteByPatternSparesSchemaRegistryTopics(t *testing.T) {
 	w := startSingleBroker(t, karsttest.Setting("karst.registry.topic", "own-schemas"),
 		karsttest.Topic("_schemas", 1), karsttest.Topic("t", 1))
 	w.expect("schema register t-value -f "+w.file(orderSchema("")), 0)

@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// TestManPagesSayWhatTheHelpSays: every command has a page with its flags and examples, in macros that man(7) knows.
-func TestManPagesSayWhatTheHelpSays(t *testing.T) {
+// TestManPagesMatchHelp: every command has a page with its flags and examples, in macros that man(7) knows.
+func TestManPagesMatchHelp(t *testing.T) {
 	testkit.Slow(t)
 	dir := filepath.Join(t.TempDir(), "man1")
 	if _, stderr, status := execute(t, "", "man", "--dir", dir); status != 0 {
@@ -68,7 +68,7 @@ func TestManPagesSayWhatTheHelpSays(t *testing.T) {
 	}
 }
 
-func TestNoManPageOfNoCommand(t *testing.T) {
+func TestUnknownCommandHasNoManPage(t *testing.T) {
 	if _, stderr, status := execute(t, "", "man", "topics"); status != exit.NotFound || !strings.Contains(stderr, `"topics"`) {
 		t.Errorf("status %d: %s", status, stderr)
 	}

@@ -200,7 +200,7 @@ func TestMentionedSettingsExist(t *testing.T) {
 	}
 }
 
-func TestWrongMentionsAreFound(t *testing.T) {
+func TestUnknownCommandsAndSettingsInTextAreDetected(t *testing.T) {
 	tree, names := testTree(), newSettingNames(t, nil)
 	for words, want := range map[string]int{
 		"remove it with `kctl broker remove`":                  1,
@@ -261,8 +261,8 @@ var destructive = regexp.MustCompile(`\brm +-\w*[rf]|systemctl kill|` +
 	`kctl .*\b(delete|delete-offsets|trim|decommission|remove|recover|repair|reset|abort|unclean)\b.* (--yes|-y)\b|` +
 	`kctl .*--reset-offsets.* --execute`)
 
-// TestVisibleBlocksAreSafeToPaste leaves out the command references, whose examples show each flag.
-func TestVisibleBlocksAreSafeToPaste(t *testing.T) {
+// TestDocumentedCodeBlocksAreSafeToPaste leaves out the command references, whose examples show each flag.
+func TestDocumentedCodeBlocksAreSafeToPaste(t *testing.T) {
 	references := []string{"docs/kctl.md", "docs/kafka-tools.md"}
 	for _, x := range allTexts(t) {
 		if x.isPage() && x.fence != "" && !slices.Contains(references, x.file) && destructive.MatchString(x.words) {

@@ -29,7 +29,7 @@ func TestMirrorCutoverListsWhatItDeletes(t *testing.T) {
 	m.expect("consume emptied -s start --exit -o value", 0, "!value")
 }
 
-func TestMirrorCutoverNamesWhatWasNeverCopied(t *testing.T) {
+func TestMirrorCutoverReportsRecordsThatWereNeverMirrored(t *testing.T) {
 	testkit.SlowParallel(t)
 	m := startMirrorPair(t, karsttest.Topic("t", 1))
 	m.create("")

@@ -8,7 +8,7 @@ import (
 )
 
 // A restored main site revives no revoked rule and no deleted topic, and loses no later grant.
-func TestRestoredMainSiteBringsBackNothingThatWasRemoved(t *testing.T) {
+func TestRestoredPrimaryDoesNotResurrectDeletedTopicsOrACLs(t *testing.T) {
 	testkit.SlowParallel(t)
 	const often = "mirror.metadata.refresh.interval.ms=100"
 	store := t.TempDir()

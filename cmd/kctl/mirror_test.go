@@ -71,7 +71,7 @@ func (w harness) awaitOutput(line, text string) {
 	w.waitUntil("kctl "+line+" says "+text, func() bool { return strings.Contains(w.expect(line, 0), text) })
 }
 
-func TestMirrorSaysWhatClientsSee(t *testing.T) {
+func TestMirrorCommandOutputMatchesClientView(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	m := startMirrorPair(t, karsttest.Topic("orders", 2), karsttest.Topic("ordersX", 1), karsttest.Topic("clicks", 1))
@@ -199,7 +199,7 @@ func TestMirrorToolOfKIP1279(t *testing.T) {
 	m.expect(old+"--delete", 0, "Deleted mirror old")
 }
 
-func TestMirrorTakesTheLoginFromFiles(t *testing.T) {
+func TestMirrorReadsCredentialsFromFiles(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	m := startMirrorPair(t)

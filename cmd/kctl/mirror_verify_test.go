@@ -93,7 +93,7 @@ func TestMirrorVerifyComparesMoreThanRecords(t *testing.T) {
 }
 
 // A copied offset stops at the end of the copied records, and must follow when they have arrived.
-func TestMirrorVerifyWaitsForAnOffsetThatWaitsForRecords(t *testing.T) {
+func TestMirrorVerifyWaitsForOffsetsAheadOfMirroredRecords(t *testing.T) {
 	testkit.SlowParallel(t)
 	m := startMirrorPair(t, karsttest.Topic("orders", 1))
 	m.create("")
@@ -107,7 +107,7 @@ func TestMirrorVerifyWaitsForAnOffsetThatWaitsForRecords(t *testing.T) {
 	m.expect("group export billing -o csv", 0, ",orders,0,4,")
 }
 
-func TestMirrorVerifySaysWhatALoginMayNotRead(t *testing.T) {
+func TestMirrorVerifyReportsMissingPermissions(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	source, here := startSecuredPair(t)
@@ -127,7 +127,7 @@ func TestMirrorVerifySaysWhatALoginMayNotRead(t *testing.T) {
 		"unknown .*the ACLs; the source user does not have Describe on the cluster")
 }
 
-func TestMirrorVerifyFindsRecordsThatOnlyTheCopysRetentionDeleted(t *testing.T) {
+func TestMirrorVerifyFindsRecordsDeletedOnlyByDestinationRetention(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	source := startSecured(t, filepath.Join(t.TempDir(), "certs"))
@@ -153,9 +153,9 @@ func (w harness) writeKeys(topic string, words ...string) {
 	}
 }
 
-// TestMirrorBackAndTheSecondTry goes back after a tombstone has expired, cancels that, and at last
+// TestMirrorFailbackThenSecondMigration goes back after a tombstone has expired, cancels that, and at last
 // tries the move again with the steps of docs/migration.md.
-func TestMirrorBackAndTheSecondTry(t *testing.T) {
+func TestMirrorFailbackThenSecondMigration(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	source := newHarness(t, karsttest.Start(t, withFastGroups()...).Bootstrap()[0])
@@ -205,7 +205,7 @@ func TestMirrorBackAndTheSecondTry(t *testing.T) {
 	here.assertOffsets("app", "3")
 }
 
-func TestGroupThatWasTestedAgainstTheCopySkipsNothing(t *testing.T) {
+func TestGroupTestedOnMirrorTopicSkipsNoRecords(t *testing.T) {
 	testkit.SlowParallel(t)
 	source, here := startSecuredPair(t)
 	source.expect("topic create clicks -p 2", 0)

@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/security/certs/certstest"
 )
 
-func TestNoKeyIsDeletedInSilence(t *testing.T) {
+func TestProduceWritesNoTombstoneForMissingValue(t *testing.T) {
 	w := startSingleBroker(t, karsttest.Topic("t", 1, "cleanup.policy", "compact"))
 	jsonl := "produce t --input jsonl --file " + w.file(`{"key":"k"}`)
 	csv := "produce t --input csv --file " + w.file("key\nk\n")
@@ -33,7 +33,7 @@ func TestNoKeyIsDeletedInSilence(t *testing.T) {
 	w.expect("config get broker 1 node.id broker.id log.dirs", 0, `node.id +1 `, `broker.id +1 `, `log.dirs +\S+/log `)
 }
 
-func TestTimesInASchemasFieldsAreReadAsInAColumn(t *testing.T) {
+func TestSchemaTimeFieldsParseLikeTimestampColumn(t *testing.T) {
 	testkit.SlowParallel(t)
 	w := startSingleBroker(t, karsttest.Topic("t", 1))
 	w.expect("schema register t-value --type avro -f "+w.file(`{"type":"record","name":"Visit","fields":[
@@ -45,7 +45,7 @@ func TestTimesInASchemasFieldsAreReadAsInAColumn(t *testing.T) {
 	w.expect(produce+w.file("[\n  {\n    \"at\": 1\n  }\n]\n"), exit.Usage, "each value on a single line")
 }
 
-func TestAMirrorReadsFromABrokerWithOnlyACommonName(t *testing.T) {
+func TestMirrorAcceptsCertificateWithOnlyACommonName(t *testing.T) {
 	testkit.SlowParallel(t)
 	ca := certstest.NewCA("ca")
 	leaf := ca.Issue("localhost", func(c *x509.Certificate) { c.IPAddresses = nil })
@@ -74,7 +74,7 @@ func TestAMirrorReadsFromABrokerWithOnlyACommonName(t *testing.T) {
 	})
 }
 
-func TestATombstoneFindsItsKey(t *testing.T) {
+func TestTombstoneIsWrittenToPartitionsThatHoldItsKey(t *testing.T) {
 	w := startSingleBroker(t, karsttest.Topic("t", 6), karsttest.Topic("java", 6))
 	w.expect("config set broker default log.cleanup.policy=compact --yes", 0)
 	var asKcat strings.Builder
@@ -98,14 +98,14 @@ func TestATombstoneFindsItsKey(t *testing.T) {
 	w.expect("produce t -k u1 --tombstone", 0, "1 record", "!warning") // the others have their tombstones
 }
 
-func TestProduceSaysWhatWasWrittenBeforeAnError(t *testing.T) {
+func TestProduceReportsRecordsWrittenBeforeAnError(t *testing.T) {
 	w := startSingleBroker(t, karsttest.Topic("t", 1))
 	large := w.file("a\n\n" + strings.Repeat("x", 2<<20) + "\nb\nc\n")
 	w.expect(`produce t --parse %v\n --file `+large, exit.Failed, `record 2 \(line 3\)`, "up to and including record 1\n")
 	w.assertRecordCount("t", 1)
 }
 
-func TestAQuotaForAGroupWarns(t *testing.T) {
+func TestQuotaForGroupPrincipalWarns(t *testing.T) {
 	w := startSingleBroker(t)
 	w.expect("quota set --user Group:staff produce=1MiB/s", 0, "warning.*quotas cannot be set on Group principals")
 	w.expect("quota set --user staff produce=1MiB/s", 0, "!warning")

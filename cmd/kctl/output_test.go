@@ -9,8 +9,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
-// TestKeysAreSnakeCase holds what every command that takes -o promises: stable keys with a meaning.
-func TestKeysAreSnakeCase(t *testing.T) {
+// TestJSONKeysAreSnakeCase holds what every command that takes -o promises: stable keys with a meaning.
+func TestJSONKeysAreSnakeCase(t *testing.T) {
 	for _, p := range leafPaths(testTree(), nil) {
 		if cmdline.FindFlag(p.leaf.Flags, "no-headers") == nil {
 			continue
@@ -28,7 +28,7 @@ func TestKeysAreSnakeCase(t *testing.T) {
 	}
 }
 
-func TestColoursGoWhereTheyAreWanted(t *testing.T) {
+func TestColoursFollowFlagEnvironmentAndTerminal(t *testing.T) {
 	for _, tt := range []struct {
 		flag, noColor string
 		tty, want     bool

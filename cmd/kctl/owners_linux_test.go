@@ -48,7 +48,7 @@ func stoppedBroker(t *testing.T, dir string) {
 	assertNoError(t, os.WriteFile(path, log, 0o600))
 }
 
-func TestOfflineCommandsOfRootLeaveFilesToTheService(t *testing.T) {
+func TestOfflineCommandsRunAsRootPreserveFileOwner(t *testing.T) {
 	testkit.NeedsRoot(t)
 	promised := func(t *testing.T, dir string) {
 		id := uuid.UUID{1}

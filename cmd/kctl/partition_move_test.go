@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestCommandsSeeARunningMove(t *testing.T) {
+func TestCommandsAccountForRunningReassignment(t *testing.T) {
 	testkit.Slow(t)
 	c := karsttest.StartCluster(t, 3)
 	w := newHarness(t, c.Bootstrap()[0])
@@ -78,7 +78,7 @@ func TestCommandsSeeARunningMove(t *testing.T) {
 	}
 }
 
-func TestBadPlanNamesEveryErrorAndMovesNothing(t *testing.T) {
+func TestInvalidPlanReportsEveryErrorAndReassignsNothing(t *testing.T) {
 	w := newHarness(t, karsttest.StartCluster(t, 2).Bootstrap()[0])
 	w.expect("topic create t --assignments 0:1;1:1;2:1;3:1", 0)
 	file := w.file("\ufeff" + `{"partitions":[{"topic":"t","partition":0,"replicas":[2,2]},

@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 )
 
-func TestJavaStoresServeMutualTLS(t *testing.T) {
+func TestJavaKeyStoresWorkForMutualTLS(t *testing.T) {
 	server := httptest.NewUnstartedServer(http.NotFoundHandler())
 	server.TLS = &tls.Config{ClientAuth: tls.RequireAnyClientCert}
 	server.StartTLS()

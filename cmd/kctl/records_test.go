@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-func TestRecordsAsPeopleSaveThem(t *testing.T) {
+func TestProduceAcceptsCommonFileEncodingsAndLayouts(t *testing.T) {
 	w := startSingleBroker(t, karsttest.Topic("t", 1))
 	for text, form := range map[string]string{
 		"\ufeffOrders;\r\nKey;Value\r\nk;v\r\n;\r\n":  "csv",
@@ -36,7 +36,7 @@ func TestRecordsAsPeopleSaveThem(t *testing.T) {
 	w.expect(`produce t --parse %v\n --file `+w.file("v\r\n"), 0, "!warning", "1 record, 1 ?B")
 }
 
-func TestProduceNamesTheReasonOfItsRetries(t *testing.T) {
+func TestProduceReportsCauseOfRetries(t *testing.T) {
 	w := startSingleBroker(t, karsttest.OnDisk(t.TempDir()), karsttest.Setting("karst.disk.reserve", "1000000GiB"), karsttest.Topic("t", 1))
 	w.waitUntil("produce names the disk error", func() bool { // on a busy machine the timeout may come before the first answer
 		_, stderr, status := execute(t, "v\n", w.argv("produce t --timeout 1s")...)
@@ -51,7 +51,7 @@ func TestProduceNamesTheReasonOfItsRetries(t *testing.T) {
 	})
 }
 
-func TestConsumeExplainsItsSilence(t *testing.T) {
+func TestConsumeReportsBlockingOpenTransaction(t *testing.T) {
 	b := karsttest.Start(t, withFastGroups(karsttest.Topic("t", 1))...)
 	w := newHarness(t, b.Bootstrap()[0])
 	w.expect("consume t", 0, "!transaction")

@@ -25,7 +25,7 @@ func TestBenchCountsWhatTheTopicHolds(t *testing.T) {
 	w.expect("bench produce missing", exit.NotFound, "--create")
 }
 
-func TestToolsSelectByTimeAndByState(t *testing.T) {
+func TestKafkaToolsSelectByTimeAndState(t *testing.T) {
 	w := startSingleBroker(t, karsttest.Topic("t", 1, "retention.ms=-1"))
 	for _, ms := range []int64{1000, 2000, 3000} {
 		w.check(w.cl.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Timestamp: time.UnixMilli(ms)}).FirstErr())

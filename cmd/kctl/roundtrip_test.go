@@ -120,8 +120,8 @@ func readAll(t *testing.T, bootstrap, topic string, n int) map[int32][]*kgo.Reco
 	return got
 }
 
-// TestSomebodyAtATerminalIsAsked: the name has to be typed, anything else changes nothing.
-func TestSomebodyAtATerminalIsAsked(t *testing.T) {
+// TestDeletePromptsForConfirmationAtATerminal: the name has to be typed, anything else changes nothing.
+func TestDeletePromptsForConfirmationAtATerminal(t *testing.T) {
 	bootstrap := testCluster(t)
 	topic := fmt.Sprintf("ask-%d", os.Getpid())
 	must(t, "", "topic", "create", topic, "-b", bootstrap)
@@ -142,7 +142,7 @@ func TestSomebodyAtATerminalIsAsked(t *testing.T) {
 	}
 }
 
-func TestATerminalSeesTheLastTenRecords(t *testing.T) {
+func TestConsumeShowsLastTenRecordsAtATerminal(t *testing.T) {
 	bootstrap := testCluster(t)
 	topic := fmt.Sprintf("tty-%d", os.Getpid())
 	must(t, "", "topic", "create", topic, "-p", "3", "-b", bootstrap)
@@ -162,8 +162,8 @@ func TestATerminalSeesTheLastTenRecords(t *testing.T) {
 	execute(t, "", "topic", "delete", "-y", topic, "-b", bootstrap)
 }
 
-// TestFollowingEndsWithTheInterrupt: --follow waits, says after a while why nothing comes, and an interrupt is status 130.
-func TestFollowingEndsWithTheInterrupt(t *testing.T) {
+// TestConsumeFollowEndsOnInterrupt: --follow waits, says after a while why nothing comes, and an interrupt is status 130.
+func TestConsumeFollowEndsOnInterrupt(t *testing.T) {
 	bootstrap := testCluster(t)
 	topic := fmt.Sprintf("follow-%d", os.Getpid())
 	must(t, "", "topic", "create", topic, "-b", bootstrap)
@@ -201,9 +201,9 @@ func (w *waitingWriter) Write(b []byte) (int, error) {
 	return w.out.Write(b)
 }
 
-// TestTheEndIsSeenBehindAbortedRecords: read_committed has nothing to show between the last visible record and the end,
+// TestConsumeReachesEndAfterAbortedRecords: read_committed has nothing to show between the last visible record and the end,
 // where an aborted transaction lies in front of an open one. It must end there and not wait.
-func TestTheEndIsSeenBehindAbortedRecords(t *testing.T) {
+func TestConsumeReachesEndAfterAbortedRecords(t *testing.T) {
 	bootstrap := testCluster(t)
 	topic := fmt.Sprintf("aborted-%d", os.Getpid())
 	must(t, "", "topic", "create", topic, "-b", bootstrap)

@@ -149,7 +149,7 @@ func TestSchemaCommands(t *testing.T) {
 	w.expect("schema register other -f "+first, 0)
 }
 
-func TestSchemaFilesAsPeopleSaveThem(t *testing.T) {
+func TestSchemaFilesAreAcceptedInCommonFormats(t *testing.T) {
 	t.Parallel()
 	w := startSingleBroker(t)
 	for typ, text := range map[string]string{

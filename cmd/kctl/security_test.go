@@ -166,7 +166,7 @@ func TestUserCommands(t *testing.T) {
 	}
 }
 
-func TestUsersAreCreatedBeforeTheFirstStart(t *testing.T) {
+func TestUsersCanBeCreatedBeforeFirstStartup(t *testing.T) {
 	data := t.TempDir()
 	must(t, "one", "user", "create", "root", "--data", data, "--admin", "--password-file", "-")
 	settings := harness{T: t}.file("karst.data=" + data)
@@ -323,7 +323,7 @@ func TestTokenCommands(t *testing.T) {
 }
 
 // kctl logs in by every mechanism and names the wrong setting.
-func TestEveryMechanismLogsIn(t *testing.T) {
+func TestEverySASLMechanismAuthenticates(t *testing.T) {
 	s := startSecured(t, t.TempDir())
 	s.expect("topic create a b", 0)
 	s.expect("user create app --password-file "+s.file("pw"), 0)
@@ -370,7 +370,7 @@ func TestEveryMechanismLogsIn(t *testing.T) {
 }
 
 // A user with the usual rights on one topic and one group has none on the cluster, and may not read settings.
-func TestCommandsNeedOnlyTheirOwnRights(t *testing.T) {
+func TestCommandsNeedOnlyMinimalPermissions(t *testing.T) {
 	testkit.Slow(t)
 	s := startSecured(t, t.TempDir())
 	s.expect("topic create b", 0)

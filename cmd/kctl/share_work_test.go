@@ -67,7 +67,7 @@ func TestWorkerAcknowledgesByExitStatus(t *testing.T) {
 	w.expect("share-group describe workers", 0, "given up 1")
 }
 
-func TestWorkerSaysThatAJobIsOutOfDeliveries(t *testing.T) {
+func TestWorkerReportsExhaustedDeliveryLimit(t *testing.T) {
 	w := startQueue(t)
 	w.expect("config set group workers share.delivery.count.limit=3", 0)
 	w.fill("jobs", "v", 1)
@@ -97,7 +97,7 @@ func TestWorkerKeepsTheLockOfALongJob(t *testing.T) {
 	}
 }
 
-func TestWorkerSaysWhenItHasLostALock(t *testing.T) {
+func TestWorkerReportsLostLock(t *testing.T) {
 	w := startQueue(t)
 	w.fill("jobs", "v", 1)
 	started, ended := w.file(""), w.file("")
@@ -116,7 +116,7 @@ func TestWorkerSaysWhenItHasLostALock(t *testing.T) {
 	}
 }
 
-func TestIdleWorkerSaysThatItsTopicIsGone(t *testing.T) {
+func TestIdleWorkerReportsDeletedTopic(t *testing.T) {
 	w := startQueue(t)
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
@@ -137,7 +137,7 @@ func TestIdleWorkerSaysThatItsTopicIsGone(t *testing.T) {
 	}
 }
 
-func TestWorkerRefusesBeforeItTakesAJob(t *testing.T) {
+func TestWorkerRejectsInvalidInputBeforeAcquiringRecords(t *testing.T) {
 	w := startQueue(t)
 	w.fill("jobs", "v", 1)
 	w.commit("billing", "jobs", 0)

@@ -51,7 +51,7 @@ func TestSynonymsFromRpkAndKafka(t *testing.T) {
 	}
 }
 
-func TestSpellingsOfOtherToolsGetAHint(t *testing.T) {
+func TestSyntaxOfOtherToolsGetsAHint(t *testing.T) {
 	for line, want := range map[string]string{
 		"topic list -X brokers=b:1":           "did you mean --bootstrap-server",
 		"-X brokers=b:1 topic list":           "did you mean --bootstrap-server",

@@ -11,7 +11,7 @@ import (
 )
 
 // Damage in the only copy of a log: shown, then given up on demand, and all else is served again.
-func TestRepairOfTheOnlyCopy(t *testing.T) {
+func TestStorageRepairOfTheOnlyReplica(t *testing.T) {
 	dir := t.TempDir()
 	b := karsttest.Start(t, karsttest.OnDisk(dir), karsttest.Topic("t", 1))
 	for _, line := range []string{"one\n", "two\n", "three\n"} {

@@ -22,7 +22,7 @@ func TestNoTimeIsMisreadByACommandThatDeletesOrRestores(t *testing.T) {
 	w.assertRecordCount("t", 2)
 }
 
-func TestAStoreShowsItsEncryptionAndKeepsNoSecret(t *testing.T) {
+func TestObjectStoreReportsEncryptionAndStoresNoSecret(t *testing.T) {
 	testkit.SlowParallel(t)
 	dir := t.TempDir()
 	w := startSingleBroker(t, append(withStore(inDirectory(dir)), karsttest.Setting("karst.store.key", ""))...)
@@ -53,7 +53,7 @@ func TestAStoreShowsItsEncryptionAndKeepsNoSecret(t *testing.T) {
 		"no secret settings.*listener.name.plaintext.ssl.key.password of broker 1")
 }
 
-func TestStoreStatusShowsTheDeadlineOfErasure(t *testing.T) {
+func TestStoreStatusShowsErasureDeadline(t *testing.T) {
 	testkit.SlowParallel(t)
 	w := startSingleBroker(t, withStore(inDirectory(t.TempDir()))...)
 	w.expect("topic create lagged -c cleanup.policy=compact -c max.compaction.lag.ms=2h", 0)

@@ -60,7 +60,7 @@ func startNode(t *testing.T, o node.Options, flags map[string]string) *node.Node
 	return n
 }
 
-func TestATopicWhoseLogCannotBeOpenedIsNotDone(t *testing.T) {
+func TestTopicCreateIsNotDoneIfLogCannotBeOpened(t *testing.T) {
 	disk := vfs.NewMem(1)
 	disk.IgnoreCase()
 	n := startNode(t, node.Options{FS: disk}, map[string]string{"karst.http.addr": ""})

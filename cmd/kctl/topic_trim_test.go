@@ -11,14 +11,14 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-func TestShorterRetentionSaysThatABackfillIsFreedLater(t *testing.T) {
+func TestShorterRetentionReportsThatBackfillIsFreedLater(t *testing.T) {
 	w := startSingleBroker(t, karsttest.Topic("t", 1))
 	w.fillAged("t", slices.Repeat([]int{5}, 300)...)
 	w.expect("topic alter t -c retention.ms=2d --dry-run", 0, "up to 300 records",
 		`frees 0 ?B per replica, and another 3\d\d(\.\d+)? ?KiB of recently written records within`)
 }
 
-func TestTrimSaysWhatItFrees(t *testing.T) {
+func TestTrimReportsFreedSpace(t *testing.T) {
 	w := startSingleBroker(t, karsttest.Topic("t", 1), karsttest.Topic("table", 1, "cleanup.policy", "compact"))
 	w.fill("t", strings.Repeat("x", 1<<19), 4)
 	w.commit("g", "t", 0)

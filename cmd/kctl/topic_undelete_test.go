@@ -39,7 +39,7 @@ func TestUndeleteAfterAProducerHasRecreatedTheTopic(t *testing.T) {
 	s.expect("topic undelete orders", exit.NotFound, "there is no deleted topic orders")
 }
 
-func TestKarsttestRetainsNothing(t *testing.T) {
+func TestKarsttestDoesNotRetainDeletedTopics(t *testing.T) {
 	s := startFakeClockCluster(t, 1, karsttest.Topic("orders", 1))
 	s.fill("orders", "v", 1)
 	s.expect("topic delete orders --dry-run", 0, "!undelete")

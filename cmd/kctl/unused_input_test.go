@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-func TestInputWithoutEffectIsNamed(t *testing.T) {
+func TestInputWithoutEffectIsReported(t *testing.T) {
 	t.Parallel()
 	addr := karsttest.Start(t, karsttest.Topic("t", 2)).Broker().Addr()
 	for line, want := range map[string]string{
@@ -84,7 +84,7 @@ func TestNoCommandDropsAFlagOrAPropertySilently(t *testing.T) {
 	walk("", tree)
 }
 
-func TestKafkasToolsSayWhatTheyLeaveUnchanged(t *testing.T) {
+func TestKafkaToolsReportWhatTheyLeaveUnchanged(t *testing.T) {
 	t.Parallel()
 	w := startSingleBroker(t, karsttest.Setting("authorizer.class.name", "karst"),
 		karsttest.Setting("super.users", "User:ANONYMOUS"))

@@ -11,9 +11,9 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// TestUnusualCommandLines: what is asked for wrongly, or does not exist, ends with the status that scripts look at and a
+// TestInvalidCommandsExitWithStatusAndReason: what is asked for wrongly, or does not exist, ends with the status that scripts look at and a
 // sentence that says why.
-func TestUnusualCommandLines(t *testing.T) {
+func TestInvalidCommandsExitWithStatusAndReason(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Topic("t", 1))
 	at := []string{"-b", b.Bootstrap()[0], "--timeout", "60s"}
 	file := func(text string) string {
@@ -100,7 +100,7 @@ func TestUnusualCommandLines(t *testing.T) {
 }
 
 // A group that is moved by more than there is goes to the end, or to the start.
-func TestShiftsBeyondEveryNumber(t *testing.T) {
+func TestHugeOffsetShiftsAreClampedToTheLog(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Topic("t", 1))
 	at := func(stdin string, line ...string) string {
 		t.Helper()
@@ -120,7 +120,7 @@ func TestShiftsBeyondEveryNumber(t *testing.T) {
 }
 
 // The tools of Kafka's names wait for what brokers show, which is a setting's canonical form.
-func TestSettingsInOtherWordsThanBrokersShow(t *testing.T) {
+func TestKafkaToolsAcceptNonCanonicalSettingValues(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Topic("t", 1))
 	for _, pair := range []string{"cleanup.policy=[compact, delete]", "retention.ms= 5000 "} {
 		stdout, stderr, status := execute(t, "", "kafka-configs", "--bootstrap-server", b.Bootstrap()[0], "--alter", "--topic", "t",

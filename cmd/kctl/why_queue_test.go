@@ -26,7 +26,7 @@ func (w harness) acknowledge(cl *kgo.Client, n int, status kgo.AckStatus) {
 	}
 }
 
-func TestWhatWaitsRaisesNoAlarm(t *testing.T) {
+func TestDelayedShareRecordsRaiseNoFinding(t *testing.T) {
 	testkit.Slow(t)
 	s := newFakeClockCluster(t, karsttest.Topic("jobs", 3), karsttest.Setting("group.share.heartbeat.interval.ms", "100"))
 	s.expect("config set group retries karst.share.retry.backoff.ms=1h share.partition.max.record.locks=100", 0)
@@ -81,7 +81,7 @@ func TestWhatWaitsRaisesNoAlarm(t *testing.T) {
 	s.expect("share-group describe retries", 0, "given up 105")
 }
 
-func TestAllSurfacesTellOfLostJobs(t *testing.T) {
+func TestLostShareRecordsAreReportedEverywhere(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newFakeClockCluster(t, karsttest.Topic("jobs", 1))
 	s.expect("config set group g share.auto.offset.reset=earliest", 0, "!already")
@@ -110,7 +110,7 @@ func TestAllSurfacesTellOfLostJobs(t *testing.T) {
 	s.expect("doctor --only group-trouble", exit.Unhealthy, "jobs is compacted")
 }
 
-func TestLongJobIsNoTrouble(t *testing.T) {
+func TestLongRunningJobRaisesNoFinding(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newFakeClockCluster(t, karsttest.Topic("jobs", 1), karsttest.Setting("group.share.record.lock.duration.ms", "1h"),
 		karsttest.Setting("group.share.max.record.lock.duration.ms", "1h"))

@@ -230,7 +230,7 @@ func (w harness) transactional(id string) *kgo.Client {
 }
 
 // Each group has a topic of its name, and a fate of its own during three minutes.
-func TestGroupsSayWhyInKctlAndInTheConsole(t *testing.T) {
+func TestKctlAndConsoleExplainConsumerLag(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	s := newFakeClockCluster(t, karsttest.Topic("slow", 1), karsttest.Topic("fast", 1), karsttest.Topic("stuck", 5),
@@ -327,7 +327,7 @@ func TestGroupsSayWhyInKctlAndInTheConsole(t *testing.T) {
 }
 
 // The coordinator has not watched the group for long enough to call the partition stuck.
-func TestOnePartitionOfManyThatStandsStillIsNamed(t *testing.T) {
+func TestSingleStalledPartitionIsReported(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	s := newFakeClockCluster(t, karsttest.Topic("t", 12))
@@ -358,7 +358,7 @@ func TestOnePartitionOfManyThatStandsStillIsNamed(t *testing.T) {
 	s.expect("group describe g", 0, "kctl consume t -p 4 -s 7 -n 1", "!add consumers")
 }
 
-func TestSentencesKeepToTheUsersRights(t *testing.T) {
+func TestLagDiagnosisRespectsUserPermissions(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	s := startSecured(t, t.TempDir())
@@ -399,7 +399,7 @@ func TestSentencesKeepToTheUsersRights(t *testing.T) {
 	}
 }
 
-func TestDeadBrokersAreOneFindingAndTheRestIsUnknown(t *testing.T) {
+func TestDeadBrokersYieldOneFindingAndUnknownValues(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	s := newFakeClockCluster(t)

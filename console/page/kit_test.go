@@ -23,7 +23,7 @@ func renderPage(t *testing.T, query string, fill func(*Page)) string {
 	return w.Body.String()
 }
 
-func TestEveryPieceKeepsForeignTextAsText(t *testing.T) {
+func TestEveryComponentEscapesUntrustedText(t *testing.T) {
 	const x = `"'><x-evil>` + "\u202e"
 	got := renderPage(t, "", func(p *Page) {
 		fields := []Field{{Name: "a", Label: x, Help: x, Suggestions: []string{`"><x-evil>`}}, {Type: "checkbox"}}
@@ -48,7 +48,7 @@ func TestEveryPieceKeepsForeignTextAsText(t *testing.T) {
 	}
 }
 
-func TestSentencesShowCodeAndTimesButKeepNames(t *testing.T) {
+func TestProseFormatsCodeAndTimesButNotQuotedNames(t *testing.T) {
 	const at = "2026-01-31T14:30:00Z"
 	for text, want := range map[string]string{
 		"run `kctl <x>`, or (`y`)": "run <code>kctl &lt;x&gt;</code>, or (<code>y</code>)",
@@ -69,7 +69,7 @@ func TestSentencesShowCodeAndTimesButKeepNames(t *testing.T) {
 	}
 }
 
-func TestAFoldIsOpenOnlyIfItHasAValue(t *testing.T) {
+func TestFoldedFieldsAreExpandedOnlyIfOneHasAValue(t *testing.T) {
 	for value, want := range map[string]string{"": `fold"><summary>More`, "x": `fold" open><summary>More`} {
 		fields := []Field{{Name: "folded", Value: value, Folded: true}, {Name: "plain", Value: "1"}}
 		got := renderPage(t, "", func(p *Page) { p.Query = &Form{Title: "Show", Fold: "More", Fields: fields} })
@@ -81,7 +81,7 @@ func TestAFoldIsOpenOnlyIfItHasAValue(t *testing.T) {
 	}
 }
 
-func TestExportsLackWhatOnlyPeopleNeed(t *testing.T) {
+func TestExportsOmitDisplayOnlyContent(t *testing.T) {
 	fill := func(p *Page) {
 		table := p.Table("T", "A, B, C, D", [][]any{{
 			Toned{Bad, Bar{Bytes(2048), 4096, Warn}}, Hinted{"x", "hint"}, DisplayValue{"7 days", 604800000}, List{1, 2},
@@ -102,7 +102,7 @@ func TestExportsLackWhatOnlyPeopleNeed(t *testing.T) {
 	}
 }
 
-func TestADangerIsNeverTheMainButton(t *testing.T) {
+func TestDangerousActionIsNotThePrimaryButton(t *testing.T) {
 	p := &Page{URL: &url.URL{}, Forms: []Form{{Title: "Delete", Danger: true}, {Title: "Add"}, {Title: "Clone"}}}
 	if a := p.actions(); a.Main.Title != "Add" || a.Menu[0].Title != "Clone" || a.Menu[1].Title != "Delete" {
 		t.Errorf("%+v", a)
@@ -113,7 +113,7 @@ func TestADangerIsNeverTheMainButton(t *testing.T) {
 	}
 }
 
-func TestChartsHaveRoundAxesAndMarksAtTheirTime(t *testing.T) {
+func TestChartsHaveRoundAxesAndMarkEventsAtTheirTime(t *testing.T) {
 	now := time.Now()
 	p := &Page{Marks: []EventMark{{At: now.Add(-15 * time.Minute)}, {At: now.Add(-2 * time.Hour)}}}
 	AddChart(p, "", now.Add(-time.Hour), []int64{0, -1, 35 << 20}, Rate(1024))
@@ -138,7 +138,7 @@ func TestChartsHaveRoundAxesAndMarksAtTheirTime(t *testing.T) {
 	}
 }
 
-func TestADiffHoldsBothTexts(t *testing.T) {
+func TestDiffContainsAllLinesOfBothTexts(t *testing.T) {
 	if got := fmt.Sprint(diff(strings.Fields("a b c d"), strings.Fields("a c x d"))); got !=
 		"[{  a} {- b} {  c} {+ x} {  d}]" {
 		t.Error(got)

@@ -14,7 +14,7 @@ func respond(query string, rows ...[]any) string {
 	return w.Body.String()
 }
 
-func TestForeignTextStaysText(t *testing.T) {
+func TestUntrustedTextIsEscaped(t *testing.T) {
 	for _, c := range [][3]string{
 		{"format=csv", "=1+1", "\n'=1+1,"},
 		{"format=csv", "\t @x", "\t '@x"},
@@ -40,7 +40,7 @@ func TestTablesAreSearchedSortedAndPaged(t *testing.T) {
 	}
 }
 
-func TestUnknownPointsLeaveGaps(t *testing.T) {
+func TestUnknownPointsLeaveGapsInCharts(t *testing.T) {
 	if line, _ := svgPaths([]int64{0, 10, -1, 5}, 10); line != "M0 100L200 0h0M600 50h0" {
 		t.Error(line)
 	}

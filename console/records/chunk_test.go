@@ -66,7 +66,7 @@ func TestRecordsOfAbortedTransactionsAreMarked(t *testing.T) {
 }
 
 // A few compressed kilobytes can hold millions of records.
-func TestAChunkIsBoundedAndTheNextOneGoesOn(t *testing.T) {
+func TestChunkSizeIsBoundedAndTheNextChunkContinues(t *testing.T) {
 	const count = 40_000
 	topic := Reader{Topic: &metadata.Topic{}}
 	f := &logread.FetchResult{RecordBatches: build(t, batch.BuilderOptions{Codec: batch.Gzip}, count, nil)}
@@ -85,7 +85,7 @@ func TestAChunkIsBoundedAndTheNextOneGoesOn(t *testing.T) {
 	}
 }
 
-func TestBatchesThatCannotBeReadAreAnError(t *testing.T) {
+func TestCorruptAndOversizedBatchesAreAnError(t *testing.T) {
 	corrupt := build(t, batch.BuilderOptions{}, 1, []byte("value"))
 	corrupt[len(corrupt)-2]++
 	large := build(t, batch.BuilderOptions{Codec: batch.Gzip}, 1, make([]byte, 2<<20))
@@ -103,7 +103,7 @@ func TestBatchesThatCannotBeReadAreAnError(t *testing.T) {
 	}
 }
 
-func TestSteppingFromKeyToKeyMissesNothing(t *testing.T) {
+func TestKeyPrefilterMissesNoMatchingRecord(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		data := rapid.SampledFrom([][]byte{nil, {}, []byte("wanted"), []byte("other"), make([]byte, 9000)})
 		f, offset, want := &logread.FetchResult{}, int64(0), 0

@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-func TestDirectKeepsItsConnectionAndRecordsOutliveItsBuffer(t *testing.T) {
+func TestDirectFetcherReusesItsConnectionAndCopiesRecords(t *testing.T) {
 	var frames [][]byte
 	for _, value := range []string{"one", "two"} {
 		resp := kmsg.FetchResponse{Version: logread.FetchVersion, Topics: []kmsg.FetchResponseTopic{{

@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestPagesHaveEveryMatchOnce(t *testing.T) {
+func TestPagingReturnsEveryMatchExactlyOnce(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		logs, c := map[int32][]*Record{}, Cursor{}
 		var want, got []int64

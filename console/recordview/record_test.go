@@ -25,7 +25,7 @@ func draw(t *testing.T, s Style, r kgo.Record) string {
 	return text
 }
 
-func TestARecordIsColouredMarkedAndExact(t *testing.T) {
+func TestRecordIsHighlightedAndShownExactly(t *testing.T) {
 	columns, _ := recordops.ParsePaths("items.sku, id")
 	s := Style{Highlight: recordops.NewTextQuery("müll").Regex, Columns: columns}
 	got := html.UnescapeString(draw(t, s, kgo.Record{
@@ -46,7 +46,7 @@ func TestARecordIsColouredMarkedAndExact(t *testing.T) {
 	}
 }
 
-func TestLargeRecordsMakeSmallLines(t *testing.T) {
+func TestLargeRecordsAreTruncatedInLists(t *testing.T) {
 	for _, value := range []string{
 		"[" + strings.Repeat("0,", 200_000) + "0]", string(recordtest.DeeplyNested), `"` + strings.Repeat("ü", 200_000) + `"`,
 		strings.Repeat("\x00", 400_000), `{"` + strings.Repeat("k", 400_000) + `":1}`,
@@ -59,7 +59,7 @@ func TestLargeRecordsMakeSmallLines(t *testing.T) {
 	}
 }
 
-func FuzzForeignTextStaysText(f *testing.F) {
+func FuzzUntrustedTextIsEscaped(f *testing.F) {
 	const hostile = `<img src=x onerror=alert(1)>`
 	f.Add([]byte(`{"`+hostile+`":["\u003cimg>","\u202e"]}`), "img")
 	f.Add([]byte(`">`+hostile), "<")

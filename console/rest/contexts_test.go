@@ -41,7 +41,7 @@ func (b readOnlyRegistry) addEnum(subject, symbols string) {
 
 const firstSymbol, secondSymbol = "\x00\x00\x00\x00\x01\x00", "\x00\x00\x00\x00\x01\x02"
 
-func TestV3WritesOnlyWhatReadersTakeForTheChosenSchema(t *testing.T) {
+func TestV3RejectsASchemaIDThatConsumersWouldResolveDifferently(t *testing.T) {
 	withFixture(t, func(r *fixture) {
 		b, wantLog := r.addRegistry(), r.captureProduced()
 		b.addEnum("other", `["A","B"]`)
@@ -57,7 +57,7 @@ func TestV3WritesOnlyWhatReadersTakeForTheChosenSchema(t *testing.T) {
 	})
 }
 
-func TestEncodersGuessNoContext(t *testing.T) {
+func TestEncodersDoNotGuessTheSchemaContext(t *testing.T) {
 	withFixture(t, func(r *fixture) {
 		b, wantLog := r.addRegistry(), r.captureProduced()
 		b.addEnum(":.dev:t-value", `["B","A"]`)

@@ -89,7 +89,7 @@ func TestLogShippersWriteLinesAndArrays(t *testing.T) {
 	})
 }
 
-func TestGzipHasTheLimitsOfOtherBodies(t *testing.T) {
+func TestGzipBodiesHaveTheSameLimits(t *testing.T) {
 	withFixture(t, func(r *fixture) {
 		const post = "POST " + recordsPath
 		wantLog, whole := r.captureProduced(), r.zip("a")
@@ -163,7 +163,7 @@ func TestATimeInSecondsGetsAWarning(t *testing.T) {
 	})
 }
 
-func TestALineWithoutAValueDeletesNoKey(t *testing.T) {
+func TestLineWithoutAValueIsNotWrittenAsATombstone(t *testing.T) {
 	withFixture(t, func(r *fixture) {
 		const post, ndjson = "POST " + recordsPath, "Content-Type: application/x-ndjson"
 		wantLog := r.captureProduced()

@@ -21,7 +21,7 @@ const (
 )
 
 // A record of the REST Proxy with an unknown field is refused, and never written as a tombstone.
-func TestAMisspeltValueIsNoTombstone(t *testing.T) {
+func TestMisspeltValueFieldIsNotWrittenAsATombstone(t *testing.T) {
 	q := requestV2{c: &call{}, format: formatJSON, partition: -1}
 	p := textfile.NewParser([]byte(`{"key":"k","vaule":1} {"key":"k","value":{"vaule":1}}`))
 	defer p.Close()
@@ -91,7 +91,7 @@ func (r *fixture) postTexts(status int, words string, values ...string) {
 }
 
 // A refused record of the REST Proxy fails no other, and a passing error says so.
-func TestV2FailsOnlyBadRecordsAndSaysWhenToRetry(t *testing.T) {
+func TestV2FailsOnlyBadRecordsAndMarksRetriableErrors(t *testing.T) {
 	withFixture(t, func(r *fixture) {
 		wantLog, large := r.captureProduced(), strings.Repeat("x", 2<<20)
 		r.postTexts(200, `50002,"error":"MESSAGE_TOO_LARGE`, "a", large, "b", "bad", "c", "d", "bad", large, "e")
@@ -103,7 +103,7 @@ func TestV2FailsOnlyBadRecordsAndSaysWhenToRetry(t *testing.T) {
 	})
 }
 
-func TestARecordThatMayBeWrittenIsNotSentInAnotherBatch(t *testing.T) {
+func TestPossiblyWrittenRecordIsNotResentInAnotherBatch(t *testing.T) {
 	withFixture(t, func(r *fixture) {
 		attempts := 0
 		r.produce = func(batch.Batch) (int16, bool) {
@@ -117,7 +117,7 @@ func TestARecordThatMayBeWrittenIsNotSentInAnotherBatch(t *testing.T) {
 	})
 }
 
-func TestTheSettingDecidesTheBytesOfJSONKeys(t *testing.T) {
+func TestConfluentJSONSettingDeterminesKeyEncoding(t *testing.T) {
 	const sent = `["caf\u00e9\/",1.50]`
 	for setting, key := range map[string]string{"false": sent, "true": `["café/",1.5]`} {
 		withFixture(t, func(r *fixture) {
@@ -130,7 +130,7 @@ func TestTheSettingDecidesTheBytesOfJSONKeys(t *testing.T) {
 	}
 }
 
-func TestFieldsWithoutEffectAreRefusedUnlessTheClusterIsUpgraded(t *testing.T) {
+func TestIneffectiveFieldsAreRejectedExceptOnUpgradedClusters(t *testing.T) {
 	for _, c := range []struct {
 		call, body string
 		status     int
@@ -159,7 +159,7 @@ func TestFieldsWithoutEffectAreRefusedUnlessTheClusterIsUpgraded(t *testing.T) {
 }
 
 // Records are added while the body is parsed, so what follows them must still take effect.
-func TestTheWholeBodyDecidesWhichRecordsAreWritten(t *testing.T) {
+func TestFieldsAfterTheRecordsStillTakeEffect(t *testing.T) {
 	withFixture(t, func(r *fixture) {
 		wantLog := r.captureProduced()
 		r.expect(postV2, `{"records":[{"value":1}]} x`, 400, "after top-level value", jsonV2)

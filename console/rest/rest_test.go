@@ -26,7 +26,7 @@ const acceptEvents = "Accept: text/event-stream"
 
 // A write over HTTP is reported as not written only if no attempt can have written it, and the
 // broker's retries repeat the same batch.
-func TestRetriesRepeatTheBatchAndFailuresBeginAnEpoch(t *testing.T) {
+func TestRetriesRepeatTheBatchAndFailuresBumpTheProducerEpoch(t *testing.T) {
 	withFixture(t, func(r *fixture) {
 		var sent []string
 		script := func(respond func(attempt int) (int16, bool)) {
@@ -108,7 +108,7 @@ func TestLostRecordsAndMissingLeadersAreReported(t *testing.T) {
 	})
 }
 
-func TestIdleStreamPollsAndSpeaks(t *testing.T) {
+func TestIdleStreamLongPollsAndSendsHeartbeats(t *testing.T) {
 	withFixture(t, func(r *fixture) {
 		fetches := 0
 		r.fetch = func(kmsg.FetchRequestTopicPartition, *kmsg.FetchResponseTopicPartition) { fetches++ }
@@ -127,7 +127,7 @@ func TestIdleStreamPollsAndSpeaks(t *testing.T) {
 	})
 }
 
-func TestStalledStreamsAreCountedAndCutAfterAMinute(t *testing.T) {
+func TestStalledStreamsAreCountedAndClosedAfterAMinute(t *testing.T) {
 	withFixture(t, func(r *fixture) {
 		r.serveEndlessLog(10_000)
 		for range r.service.o.Readers {
@@ -142,7 +142,7 @@ func TestStalledStreamsAreCountedAndCutAfterAMinute(t *testing.T) {
 	})
 }
 
-func TestStalledStreamsGiveWayWhenMemoryIsShort(t *testing.T) {
+func TestStalledStreamsAreEvictedUnderMemoryPressure(t *testing.T) {
 	withFixture(t, func(r *fixture) {
 		pages := r.service.o.Memory.HTTP.Pages
 		r.serveEndlessLog(int(pages.Size() / 2))
@@ -160,7 +160,7 @@ func TestStalledStreamsGiveWayWhenMemoryIsShort(t *testing.T) {
 	})
 }
 
-func TestSlowUploadsGiveWayAndSmallOnesPass(t *testing.T) {
+func TestSlowUploadsAreEvictedAndSmallOnesDoNotWait(t *testing.T) {
 	withFixture(t, func(r *fixture) {
 		hang := func(sent int) net.Conn {
 			c := r.begin("POST "+recordsPath, maxBodyBytes)
@@ -240,7 +240,7 @@ func TestOpenAPIHasEveryRouteAndParameter(t *testing.T) {
 // A cursor that a release has given out must stay readable.
 const releasedCursor = "AT0F5-JsOkQkrWMJehAPdlEAAgACAQICALPVtEw"
 
-func TestCursorKeepsItsTextAndNoticesDamage(t *testing.T) {
+func TestCursorFormatIsStableAndDetectsCorruption(t *testing.T) {
 	c, err := parseCursor(releasedCursor)
 	if err != nil || c.rotation != 1 || c.onlyListed || !maps.Equal(c.positions, map[int32]readPosition{0: {1, -1}, 1: {1, 0}}) ||
 		c.String() != releasedCursor {

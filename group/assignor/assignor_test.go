@@ -35,7 +35,7 @@ func reassign(assign Func, topics []Topic, members []Member) (loads []int, revok
 }
 
 // The results are those of Apache Kafka 4.4, except for who gets the odd partition in the last step of uniform.
-func TestMembersComeAndGo(t *testing.T) {
+func TestAssignmentsAsMembersJoinAndLeave(t *testing.T) {
 	for name, want := range map[string][]string{
 		"uniform": {"[0 1 2 3 4]", "[0 1 2][3 4]", "[0 1][3 4][2]", "[1 3 4][0 2]"},
 		"range":   {"[0 1 2 3 4]", "[0 1 2][3 4]", "[0 1][2 3][4]", "[0 1 2][3 4]"},
@@ -55,7 +55,7 @@ func TestMembersComeAndGo(t *testing.T) {
 	}
 }
 
-func TestRacks(t *testing.T) {
+func TestRackAwareAssignment(t *testing.T) {
 	for name, assign := range ByName {
 		topics, all := makeTopics(12)
 		for p := range 12 {
@@ -74,7 +74,7 @@ func TestRacks(t *testing.T) {
 	}
 }
 
-func TestProperties(t *testing.T) {
+func TestAssignmentInvariantsHoldForRandomInput(t *testing.T) {
 	for seed := range uint64(400) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
 		name, racks, mixed := []string{"uniform", "range"}[seed&1], seed&2 != 0, seed&4 != 0
@@ -145,7 +145,7 @@ func checkAssignment(name string, topics []Topic, members []Member, loads []int)
 	return ""
 }
 
-func BenchmarkOneOfAThousandJoins(b *testing.B) {
+func BenchmarkJoinInGroupOf1000(b *testing.B) {
 	for name, assign := range ByName {
 		b.Run(name, func(b *testing.B) {
 			topics, all := makeTopics(10_000)

@@ -106,7 +106,7 @@ func TestFencing(t *testing.T) {
 	r.call(r.request(m), group.ErrFencedInstance)
 }
 
-func TestTimeoutsRemoveMembersAndShowInTheHistory(t *testing.T) {
+func TestTimeoutsRemoveMembersAndAppearInRebalanceHistory(t *testing.T) {
 	r, _ := start(t, "group.consumer.session.timeout.ms=50000")
 	stuck, m := joining("stuck", "a"), joining("m", "a")
 	r.settle(stuck)
@@ -154,7 +154,7 @@ func TestAssignmentInterval(t *testing.T) {
 	}
 }
 
-func TestAssignmentIsRepeatedOnANewConnection(t *testing.T) {
+func TestAssignmentIsResentOnANewConnection(t *testing.T) {
 	r, _ := start(t)
 	r.heartbeat(joining("m", "a"))
 	h := &Heartbeat{MemberID: "m", Epoch: 2, RebalanceTimeout: -1}
@@ -186,7 +186,7 @@ func TestTopicChangesReachMembersAcrossAFailover(t *testing.T) {
 	r.equal(m.Owned, "[{a [0 1]}]")
 }
 
-func TestRacksOfMembersAndReplicasMeet(t *testing.T) {
+func TestMembersGetPartitionsWithAReplicaInTheirRack(t *testing.T) {
 	r, _ := start(t)
 	east, west := joining("e", "r"), joining("w", "r")
 	east.RackID, west.RackID = "east", "west"
@@ -244,7 +244,7 @@ func TestUpgradeInTheMiddleOfACooperativeRebalance(t *testing.T) {
 	r.equal(r.heartbeat(m).Assignment, "[{a [2 3]}]")
 }
 
-func TestRefusedUpgradeLeavesTheClassicGroupAlone(t *testing.T) {
+func TestRejectedUpgradeLeavesClassicGroupUnchanged(t *testing.T) {
 	withUserData := []byte{0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 42}
 	for _, c := range []struct {
 		setting, protocolType string
@@ -282,7 +282,7 @@ func TestMigrationPolicy(t *testing.T) {
 	}
 }
 
-func TestClassicRecordOverAConsumerGroupWins(t *testing.T) {
+func TestNewerClassicRecordOverridesConsumerGroup(t *testing.T) {
 	r, _ := start(t)
 	r.settle(joining("imported", "a"))
 	r.classicGroup("consumer", nil)
@@ -395,7 +395,7 @@ func (r *fixture) retryDuringSlowWrite(h *Heartbeat, attempts int) {
 }
 
 // An assignment whose answer a slow write replaced is sent again.
-func TestAssignmentIsRepeatedAfterASlowWrite(t *testing.T) {
+func TestAssignmentIsResentAfterAWriteTimeout(t *testing.T) {
 	for attempts := 1; attempts <= 2; attempts++ {
 		r, _ := start(t)
 		old, m := joining("old", "a"), joining("m", "a")

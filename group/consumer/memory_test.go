@@ -12,7 +12,7 @@ import (
 )
 
 // The collector lets the heap grow to twice what is live, so this keeps a group below 8 KiB.
-func TestHeapOfAGroupWithOneMemberAndTenOffsets(t *testing.T) {
+func TestSmallGroupHeapUsageIsBounded(t *testing.T) {
 	const groups, limit = 500, 4 << 10
 	r := newFixture(t, config.GroupConfig{Consumer: config.ConsumerGroup{
 		Assignors: []string{"uniform"}, Membership: config.Membership{MaxSize: 10, SessionTimeout: time.Minute},

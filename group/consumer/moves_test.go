@@ -125,7 +125,7 @@ func (a *app) has(want string) {
 	}
 }
 
-func TestRunningGroupGetsTheStartOfNewPartitions(t *testing.T) {
+func TestRunningGroupGetsInitialOffsetsForNewPartitions(t *testing.T) {
 	eachSubscriber(t, func(_ *testing.T, a *app) {
 		a.expect(nil, a.commit(7))
 		a.grow("t", 1) // the coordinator is down
@@ -155,7 +155,7 @@ func TestPartitionAddedBeforeTheFirstCommitGetsNoOffset(t *testing.T) {
 	})
 }
 
-func TestStartOfANewPartitionCountsAsNoCommit(t *testing.T) {
+func TestInitialOffsetOfNewPartitionDoesNotCountAsCommit(t *testing.T) {
 	eachSubscriber(t, func(_ *testing.T, a *app) {
 		a.expect(nil, a.commit(7))
 		a.addPartition()
@@ -172,7 +172,7 @@ func TestStartOfANewPartitionCountsAsNoCommit(t *testing.T) {
 	})
 }
 
-func TestStoppedGroupGetsTheStartOfNewPartitionsOnce(t *testing.T) {
+func TestStoppedGroupGetsInitialOffsetsForNewPartitionsOnce(t *testing.T) {
 	a := newApp(t, "")
 	image := a.conf.Image
 	a.conf.Image = nil // as with an older release
@@ -200,7 +200,7 @@ func TestStoppedGroupGetsTheStartOfNewPartitionsOnce(t *testing.T) {
 	}
 }
 
-func TestNewPartitionKeepsACommitInFlight(t *testing.T) {
+func TestInitialOffsetDoesNotOverwriteCommitInFlight(t *testing.T) {
 	a := newApp(t, "")
 	a.expect(nil, a.commit(7))
 	early := a.commit(5)
@@ -210,7 +210,7 @@ func TestNewPartitionKeepsACommitInFlight(t *testing.T) {
 	a.has("0@7 2@5")
 }
 
-func TestRecreatedTopicHasNoNewPartitions(t *testing.T) {
+func TestRecreatedTopicGetsNoInitialOffsets(t *testing.T) {
 	a := newApp(t, "")
 	a.expect(nil, a.commit(7))
 	a.apply(metadata.DeleteTopic{ID: a.at(0)[0].TopicID})
@@ -220,7 +220,7 @@ func TestRecreatedTopicHasNoNewPartitions(t *testing.T) {
 	a.has("0@7")
 }
 
-func TestCopiedGroupGetsNewPartitionsOnlyAfterTheMirror(t *testing.T) {
+func TestMirroredGroupGetsInitialOffsetsOnlyAfterMirroringEnds(t *testing.T) {
 	a := newApp(t, "")
 	copied := a.commit(7)
 	copied.Offsets[0].Mirrored = true
@@ -276,7 +276,7 @@ func TestNoLateCommitUndoesALiveReset(t *testing.T) {
 	})
 }
 
-func TestAnotherToolMovesAGroupThatStaysEmptyAfterALiveReset(t *testing.T) {
+func TestAnotherToolCanCommitToEmptyGroupAfterLiveReset(t *testing.T) {
 	a := newApp(t, "classic")
 	from := func(client string) *group.Commit {
 		return &group.Commit{ClientID: client, Generation: -1, Retention: -1, Offsets: a.at(90)}
@@ -313,7 +313,7 @@ func TestLiveResetWaitsForTransactionsAndHoldsNewOnes(t *testing.T) {
 	})
 }
 
-func TestLiveResetIsRefusedWhereItCannotWork(t *testing.T) {
+func TestLiveResetIsRejectedForUnsupportedGroups(t *testing.T) {
 	joins := func(client, kind, protocol string) func(*app) {
 		return func(a *app) {
 			a.expect(nil, &group.Join{ClientID: client, ProtocolType: kind, Protocols: []group.Protocol{{Name: protocol}}})

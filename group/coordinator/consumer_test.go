@@ -20,7 +20,7 @@ func consumerJoin(member, topic string) group.Request {
 	}}
 }
 
-func TestConsumerIsAnsweredAfterTheHighWatermark(t *testing.T) {
+func TestConsumerHeartbeatResponseWaitsForHighWatermark(t *testing.T) {
 	r := newFixture(t, fixtureOptions{durable: true})
 	r.waitActive()
 	first, again := r.begin("g", consumerJoin("m", "t")), r.begin("g", consumerJoin("m", "t"))
@@ -32,7 +32,7 @@ func TestConsumerIsAnsweredAfterTheHighWatermark(t *testing.T) {
 	}
 }
 
-func TestRefusedWritesLeaveMemoryEqualToTheLog(t *testing.T) {
+func TestRejectedWritesKeepMemoryConsistentWithLog(t *testing.T) {
 	r := newFixture(t, fixtureOptions{configs: map[string]string{"max.message.bytes": "10000"}})
 	r.waitActive()
 	huge := consumerJoin("huge", strings.Repeat("x", 20_000))

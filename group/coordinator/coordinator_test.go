@@ -17,7 +17,7 @@ import (
 )
 
 // Offset commits are visible and acknowledged only once replicated, and are fenced by generation.
-func TestCommitIsAnsweredAndShownAfterTheHighWatermark(t *testing.T) {
+func TestCommitIsAcknowledgedAndVisibleOnlyAfterHighWatermark(t *testing.T) {
 	r := newFixture(t, fixtureOptions{durable: true})
 	r.waitActive()
 	c := r.begin("g", commit(5))
@@ -38,7 +38,7 @@ func TestCommitIsAnsweredAndShownAfterTheHighWatermark(t *testing.T) {
 	}
 }
 
-func TestCommitOfAnOldGenerationIsRefused(t *testing.T) {
+func TestCommitFromOldGenerationIsRejected(t *testing.T) {
 	r := newFixture(t, fixtureOptions{})
 	first := r.stable("g", join(""))
 	if a := r.callWhenLoaded("g", member(first, 10)); a.err != nil {
@@ -66,7 +66,7 @@ func member(j *group.JoinResponse, offset int64) *group.Commit {
 	return c
 }
 
-func TestGroupGoesOnAfterTheCoordinatorMoved(t *testing.T) {
+func TestGroupSurvivesCoordinatorChange(t *testing.T) {
 	r := newFixture(t, fixtureOptions{})
 	m := r.stable("g", join(""))
 	if a := r.callWhenLoaded("g", member(m, 10)); a.err != nil {
@@ -99,7 +99,7 @@ func TestGroupGoesOnAfterTheCoordinatorMoved(t *testing.T) {
 	}
 }
 
-func TestNothingIsServedBeforeAllIsLoaded(t *testing.T) {
+func TestRequestsAreNotServedUntilLoadCompletes(t *testing.T) {
 	r := newFixture(t, fixtureOptions{durable: true})
 	r.waitActive()
 	c := r.begin("g", commit(5)) // in the log, not committed
@@ -123,7 +123,7 @@ func TestNothingIsServedBeforeAllIsLoaded(t *testing.T) {
 	}
 }
 
-func TestOldLeadershipAnswersNothing(t *testing.T) {
+func TestDeposedCoordinatorServesNoRequests(t *testing.T) {
 	r := newFixture(t, fixtureOptions{})
 	if a := r.callWhenLoaded("g", commit(5)); a.err != nil {
 		t.Fatal(a.err)
@@ -147,7 +147,7 @@ func TestOldLeadershipAnswersNothing(t *testing.T) {
 	}
 }
 
-func TestCommitThatIsNotReplicatedInTimeIsGivenUp(t *testing.T) {
+func TestUnreplicatedCommitTimesOut(t *testing.T) {
 	r := newFixture(t, fixtureOptions{durable: true, conf: func(c *config.Groups) { c.CommitTimeout = 20 * time.Millisecond }})
 	r.waitActive()
 	if a := r.wait(r.begin("g", commit(5))); !errors.Is(a.err, ErrNotAvailable) {
@@ -186,7 +186,7 @@ func TestOffsetsOfADeletedTopicAreDropped(t *testing.T) {
 	})
 }
 
-func TestOffsetsExpireAndTheGroupWithThem(t *testing.T) {
+func TestGroupIsDeletedWhenItsOffsetsExpire(t *testing.T) {
 	r := newFixture(t, fixtureOptions{conf: func(c *config.Groups) { c.RetentionCheck = 5 * time.Millisecond }})
 	if a := r.callWhenLoaded("g", commit(5)); a.err != nil {
 		t.Fatal(a.err)
@@ -209,7 +209,7 @@ func TestOffsetsExpireAndTheGroupWithThem(t *testing.T) {
 	}
 }
 
-func TestSessionEndsByItself(t *testing.T) {
+func TestSessionExpiresWithoutRequests(t *testing.T) {
 	r := newFixture(t, fixtureOptions{})
 	j := join("")
 	j.SessionTimeout = 30 * time.Millisecond
@@ -217,7 +217,7 @@ func TestSessionEndsByItself(t *testing.T) {
 	r.eventually("the member is out", func() bool { st, n := r.state("g"); return st == group.Empty && n == 0 })
 }
 
-func TestUnknownGroupsCostNothing(t *testing.T) {
+func TestRequestsForUnknownGroupsLeaveNoState(t *testing.T) {
 	r := newFixture(t, fixtureOptions{})
 	for i := range 100 {
 		id := fmt.Sprint("g", i)
@@ -233,7 +233,7 @@ func TestUnknownGroupsCostNothing(t *testing.T) {
 	}
 }
 
-func TestRecordThatDoesNotFitIsRefusedAlone(t *testing.T) {
+func TestOversizedRecordFailsOnlyItsOwnWrite(t *testing.T) {
 	r := newFixture(t, fixtureOptions{configs: map[string]string{"max.message.bytes": "600"}})
 	a := r.callWhenLoaded("g", join(""))
 	if a.err != nil {
@@ -251,7 +251,7 @@ func TestRecordThatDoesNotFitIsRefusedAlone(t *testing.T) {
 	}
 }
 
-func TestStopAnswersWhoWaits(t *testing.T) {
+func TestShutdownFailsPendingCalls(t *testing.T) {
 	r := newFixture(t, fixtureOptions{durable: true})
 	r.waitActive()
 	c := r.begin("g", commit(1))
@@ -300,7 +300,7 @@ func TestConcurrentCommitsKeepTheirOrder(t *testing.T) {
 	}
 }
 
-func TestRecordsAreThoseOfKafka(t *testing.T) {
+func TestOffsetsTopicRecordsMatchKafka(t *testing.T) {
 	r := newFixture(t, fixtureOptions{})
 	id := r.topic("jtx", 1, nil)
 	c := &group.Commit{Generation: -1, Retention: -1, Offsets: []group.CommitOffset{{Topic: "jtx", TopicID: id, Offset: 6}}}

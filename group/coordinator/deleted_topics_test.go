@@ -12,7 +12,7 @@ import (
 
 // The coordinator handles a deletion in the background, so clients may already be using a new topic
 // of the same name.
-func TestLateRemovalOfOffsetsSparesTheRecreatedTopic(t *testing.T) {
+func TestDelayedOffsetRemovalKeepsOffsetsOfRecreatedTopic(t *testing.T) {
 	for name, retention := range map[string]time.Duration{"stored with the topic id": -1, "stored by name": time.Hour} {
 		t.Run(name, func(t *testing.T) {
 			r := newFixture(t, fixtureOptions{durable: true})

@@ -105,7 +105,7 @@ func TestLagIsMeasuredInRecordsAndTime(t *testing.T) {
 
 // Offsets below the log start count from where they are, as all of Kafka's tools have it; their age is that of the oldest
 // record that is left.
-func TestLagOfRecordsThatAreGone(t *testing.T) {
+func TestLagOfOffsetBelowLogStart(t *testing.T) {
 	r := newFixture(t, fixtureOptions{})
 	now := r.wall.Load()
 	r.produce(0, now-60_000)
@@ -124,7 +124,7 @@ func TestLagOfRecordsThatAreGone(t *testing.T) {
 }
 
 // A deleted topic is not known; a partition that another broker leads is measured there.
-func TestLagOfPartitionsElsewhere(t *testing.T) {
+func TestLagOfPartitionsLedByOtherBrokers(t *testing.T) {
 	r := newFixture(t, fixtureOptions{})
 	r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: newID(t)}})
 	r.apply(metadata.CreateTopic{ID: newID(t), Name: "far", Partitions: [][]metadata.BrokerID{{2}}})

@@ -54,7 +54,7 @@ func TestLargeGroupsAreStoredAndLoaded(t *testing.T) {
 	}
 }
 
-func TestOffsetsBeyondOneBatchAreRemoved(t *testing.T) {
+func TestOffsetDeletionCanSpanSeveralBatches(t *testing.T) {
 	for name, remove := range map[string]func(*fixture){
 		"with the group": func(r *fixture) {
 			if err := r.callWhenLoaded("g", &group.Delete{}).err; err != nil || r.offsetCount("g") > 0 {
@@ -84,7 +84,7 @@ func TestOffsetsBeyondOneBatchAreRemoved(t *testing.T) {
 	}
 }
 
-func TestARefusedWriteNamesItsGroupUntilTheLimitGoes(t *testing.T) {
+func TestOversizedWriteIsReportedForItsGroupUntilLimitIsLifted(t *testing.T) {
 	r := newFixture(t, fixtureOptions{configs: map[string]string{"max.message.bytes": "2000"}})
 	if err := r.callWhenLoaded("sink", wideCommit("t", 0, 100)).err; !errors.As(err, new(*batch.TooLargeError)) {
 		t.Fatal(err)

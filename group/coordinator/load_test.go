@@ -40,7 +40,7 @@ func record(partition int32, offset int64) batch.Record {
 	return batch.Record{Key: group.AppendKey(nil, o), Value: group.AppendValue(nil, o)}
 }
 
-func TestLoadTakesWhatCountsAndLeavesOutTheRest(t *testing.T) {
+func TestLoadAppliesOnlyCommittedAndReadableRecords(t *testing.T) {
 	r := newFixture(t, fixtureOptions{})
 	r.waitActive()
 	r.put(batch.BuilderOptions{}, record(0, 1), record(1, 1), record(2, 1), record(3, 1))

@@ -72,7 +72,7 @@ func TestNextRecord(t *testing.T) {
 	}
 }
 
-func TestPartialTotalIsNeverZero(t *testing.T) {
+func TestTotalWithUnknownValuesIsNeverZero(t *testing.T) {
 	var total Total
 	for _, step := range [][2]int64{{0, 0}, {Unknown, Unknown}, {3, 3}, {4, 7}} {
 		total.Add(step[0])

@@ -9,7 +9,7 @@ import (
 
 // Release 0.6.0 warns of a stopped group after two minutes, and knows no habits. Its warning must
 // not end during an upgrade, while the group is only given the time of a new one.
-func TestStoppedGroupWithoutHabitsIsUndecidedUntilItIsStalled(t *testing.T) {
+func TestStoppedGroupWithoutKnownCommitDelayIsUndecidedUntilStalled(t *testing.T) {
 	const nowMs = 100 * 3_600_000
 	for _, c := range []struct {
 		gone, ran          time.Duration

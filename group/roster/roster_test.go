@@ -45,14 +45,14 @@ func TestRevocationSurvivesAFailover(t *testing.T) {
 	r.heartbeat(at("b", 3), owns(), "3 [1 3]")
 }
 
-func TestSharedMembersTakeTheirTargetAtOnce(t *testing.T) {
+func TestSharedMembersGetTheirTargetImmediately(t *testing.T) {
 	r := newFixture(t, true)
 	r.heartbeat(at("a", JoinEpoch), nil, "2 [0 1 2 3]")
 	r.heartbeat(at("b", JoinEpoch), nil, "3 [1 3]")
 	r.heartbeat(at("a", 2), nil, "3 [0 2]")
 }
 
-func TestPreviousEpochIsAcceptedOnlyAfterALostAnswer(t *testing.T) {
+func TestPreviousEpochIsAcceptedOnlyAfterALostResponse(t *testing.T) {
 	r := revoking(t)
 	r.heartbeat(at("a", 2), owns(0, 2), "3")
 	r.heartbeat(at("a", 2), owns(0, 2), "3 [0 2]")
@@ -72,7 +72,7 @@ func TestMemberThatDoesNotRevokeIsRemoved(t *testing.T) {
 	r.heartbeat(at("b", 3), owns(), "4 [0 1 2 3]")
 }
 
-func TestSilentMemberIsRemoved(t *testing.T) {
+func TestMemberIsRemovedAfterSessionTimeout(t *testing.T) {
 	r := newFixture(t, false)
 	r.heartbeat(at("a", JoinEpoch), nil, "2 [0 1 2 3]")
 	r.advance(sessionTimeout - time.Millisecond)
@@ -89,7 +89,7 @@ func TestSilentMemberIsRemoved(t *testing.T) {
 	}
 }
 
-func TestStaticMemberKeepsItsPlace(t *testing.T) {
+func TestStaticMemberKeepsItsAssignment(t *testing.T) {
 	r := newFixture(t, false)
 	r.heartbeat(Caller{"old", "host", JoinEpoch}, nil, "2 [0 1 2 3]")
 	r.wantRejected(Caller{"new", "host", JoinEpoch}, nil, group.ErrUnreleasedInstance)
@@ -100,14 +100,14 @@ func TestStaticMemberKeepsItsPlace(t *testing.T) {
 	r.wantGroup(group.Stable, 1)
 }
 
-func TestFullGroupRefusesOnlyNewMembers(t *testing.T) {
+func TestFullGroupRejectsOnlyNewMembers(t *testing.T) {
 	r := revoking(t)
 	r.heartbeat(at("c", JoinEpoch), nil, "4 []")
 	r.wantRejected(at("d", JoinEpoch), nil, group.ErrMaxSize)
 	r.heartbeat(at("c", JoinEpoch), nil, "4 []")
 }
 
-func TestAssignmentsKeepTheirInterval(t *testing.T) {
+func TestAssignmentsRespectTheAssignmentInterval(t *testing.T) {
 	r := newFixture(t, true)
 	r.interval = time.Second
 	r.heartbeat(at("a", JoinEpoch), nil, "2 [0 1 2 3]")
@@ -129,7 +129,7 @@ func TestMemberThatLeavesDuringItsAssignmentGetsNothing(t *testing.T) {
 	r.wantGroup(group.Stable, 1)
 }
 
-func TestCommitAtAnOlderEpochNeedsPartitionsHeldSince(t *testing.T) {
+func TestCommitAtOlderEpochIsAcceptedOnlyForPartitionsStillOwned(t *testing.T) {
 	r := revoking(t)
 	r.heartbeat(at("a", 2), owns(0, 2), "3")
 	r.heartbeat(at("b", 3), owns(), "3 [1 3]")
@@ -169,7 +169,7 @@ func TestHeartbeatsAreFrequentAfterAChange(t *testing.T) {
 	}
 }
 
-func TestSetsAgreeWithMaps(t *testing.T) {
+func TestSetOperationsMatchAMapModel(t *testing.T) {
 	type model = map[Element[uuid.UUID]]int32
 	draw := func(t *rapid.T) (Partitions, model) {
 		s, m := Partitions{}, model{}

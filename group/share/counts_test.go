@@ -23,7 +23,7 @@ func TestDeletedRecordIsLostUnlessItsHolderAcceptsIt(t *testing.T) {
 	same(t, state.Discarded.Deleted.Records, 5001)
 }
 
-func TestLossesAddUpUntilTheyAreDismissed(t *testing.T) {
+func TestLostRecordCountAccumulatesUntilDismissed(t *testing.T) {
 	p := waitingPartition(0, 0)
 	p.Trim(1)
 	p.Observe(clocksAt(48*time.Hour), 9)
@@ -41,7 +41,7 @@ func TestLossesAddUpUntilTheyAreDismissed(t *testing.T) {
 	same(t, p.Discarded().Records, 4)
 }
 
-func TestBacklogTellsOfLocks(t *testing.T) {
+func TestBacklogReportsExpiredAndRenewedLocks(t *testing.T) {
 	p := waitingPartition(0, 0)
 	for _, second := range []time.Duration{0, 30, 60} {
 		same(t, p.Backlog(1).Locks.Again, false)
@@ -55,7 +55,7 @@ func TestBacklogTellsOfLocks(t *testing.T) {
 	same(t, p.Backlog(1).Next, 1)
 }
 
-func TestOnlyAnOffsetOfTheFirstMomentBecomesTheStart(t *testing.T) {
+func TestStartOffsetIsAcceptedOnlyFromTheInitialLeaderEpoch(t *testing.T) {
 	var state *State
 	for _, c := range []struct {
 		start  int64
@@ -67,7 +67,7 @@ func TestOnlyAnOffsetOfTheFirstMomentBecomesTheStart(t *testing.T) {
 	}
 }
 
-func TestTopicThatIsCreatedUnderMembersIsAwaited(t *testing.T) {
+func TestTopicCreatedAfterSubscriptionIsMarkedAwaited(t *testing.T) {
 	r, c := newFixture(t, defaults(), 0), &client{id: "a"}
 	createTopic := func(id byte) (awaited bool) {
 		r.failOver()

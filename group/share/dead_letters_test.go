@@ -20,7 +20,7 @@ func deliverAndAck(t *testing.T, p *Partition, types ...int8) bool {
 	return true
 }
 
-func TestKeptRecordsLetOthersPassUpToALimit(t *testing.T) {
+func TestPendingDeadLettersDoNotBlockDeliveryUpToALimit(t *testing.T) {
 	p, state := waitingPartition(0, 0), &State{}
 	p.Config.DeadLetters.Topic = "dlq"
 	for range maxArchivingRuns / 500 {
@@ -36,7 +36,7 @@ func TestKeptRecordsLetOthersPassUpToALimit(t *testing.T) {
 	same(t, deliverAndAck(t, p, AckAccept), true)
 }
 
-func TestOnlyFailuresInARowAreReported(t *testing.T) {
+func TestOnlyConsecutiveFailuresAreReported(t *testing.T) {
 	p := waitingPartition(0, 0)
 	p.Config.DeadLetters.Topic = "dlq"
 	failed := func() int64 { return p.Backlog(p.end).Failed }
@@ -53,7 +53,7 @@ func TestOnlyFailuresInARowAreReported(t *testing.T) {
 	same(t, failed(), 0)
 }
 
-func TestFaultsOfADeadLetterTopic(t *testing.T) {
+func TestCheckDeadLetterTopicDetectsMisconfiguration(t *testing.T) {
 	type values = map[string]string
 	const enable = config.DeadLetterEnable
 	for _, c := range []struct {

@@ -130,7 +130,7 @@ func (c *client) heartbeat(r *fixture, syncLimit int) {
 	}
 }
 
-func TestGroupRecordsOfKafka(t *testing.T) {
+func TestGroupRecordsMatchKafka(t *testing.T) {
 	r, kafka := newFixture(t, defaults(), 1), kafkaRecords(t, "group")
 	r.topic, r.now.Wall = uuid.UUID(kafka[0][1][3:19]), 0x1a2ab413125
 	r.applyOps(ResetOffsets{{"jobs", TopicPartition{r.topic, 0}, 0}}, all)
@@ -230,7 +230,7 @@ func TestSimulationOfMembers(t *testing.T) {
 }
 
 // 0.6.0 has stored all partitions for each member, with a hash of only the partitions.
-func TestStoredAssignmentOfAllPartitionsIsDivided(t *testing.T) {
+func TestLegacyAssignmentOfAllPartitionsIsRecomputed(t *testing.T) {
 	r, clients := newFixture(t, defaults(), 3), []*client{{id: "a"}, {id: "b"}, {id: "c"}}
 	beat := func() {
 		for i := range 3 * len(clients) {

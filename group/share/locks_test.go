@@ -22,7 +22,7 @@ func ackFirst(p *Partition, member string, kind int8) error {
 	return p.Acknowledge(0, member, []Ack{{0, 0, []int8{kind}}})
 }
 
-func TestRenewedLockPassesToTheNextLeaders(t *testing.T) {
+func TestRenewedLockSurvivesLeaderChanges(t *testing.T) {
 	p := NewPartition(group.Now{}, State{}, 0, defaults())
 	same(t, take(p, Acquisition{Member: "a", Remaining: 2}, 2, 2), "0-1#1")
 	p.Snapshot()
@@ -35,7 +35,7 @@ func TestRenewedLockPassesToTheNextLeaders(t *testing.T) {
 	is(t, ackFirst(p, "a", AckRenew), ErrNotAcquired)
 }
 
-func TestChangesOfLeaderUseUpNoDeliveriesOfALongJob(t *testing.T) {
+func TestLeaderChangesDoNotIncreaseDeliveryCountOfRenewedLock(t *testing.T) {
 	p := NewPartition(group.Now{}, State{}, 0, defaults())
 	for range 2 * p.Config.DeliveryLimit {
 		same(t, take(p, Acquisition{Member: "a", Remaining: 1}, 1, 1), "0-0#1")
@@ -45,7 +45,7 @@ func TestChangesOfLeaderUseUpNoDeliveriesOfALongJob(t *testing.T) {
 	}
 }
 
-func TestFailureAtTheNextLeaderUsesADelivery(t *testing.T) {
+func TestReleaseAfterLeaderChangeCountsAsADelivery(t *testing.T) {
 	for _, last := range []int8{AckRelease, AckRenew} {
 		p := NewPartition(group.Now{}, State{}, 0, defaults())
 		take(p, Acquisition{Member: "a", Remaining: 1}, 1, 1)

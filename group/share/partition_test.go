@@ -61,7 +61,7 @@ func TestFailingRecordsAreIsolated(t *testing.T) {
 	same(t, p.TakeEvents().Exhausted, 2)
 }
 
-func TestOnlyTheStartOffsetFreesLocks(t *testing.T) {
+func TestLockLimitIsFreedOnlyWhenStartOffsetAdvances(t *testing.T) {
 	p := NewPartition(group.Now{}, State{}, 0, defaults())
 	same(t, take(p, Acquisition{Remaining: 5000}, 100, 5000), "0-1999#1")
 	is(t, p.Acknowledge(0, "", []Ack{{1, 1999, []int8{AckAccept}}}), nil)

@@ -33,7 +33,7 @@ func kafkaRecords(t testing.TB, name string) (records [][2][]byte) {
 	return records
 }
 
-func TestStateRecordsOfKafka(t *testing.T) {
+func TestStateRecordsMatchKafka(t *testing.T) {
 	want := []string{"0 []", "0 [{0 2 0 1}]", "0 [{0 9 0 1}]", "0 [{0 3 2 2} {4 9 0 1}]", "4 [{4 9 0 2}]"}
 	states := map[Key]*State{}
 	for i, raw := range kafkaRecords(t, "state") {

@@ -39,7 +39,7 @@ func save(t *testing.T, p *Partition, old *State) *State {
 }
 
 // A pause or a delay ends late, never early, and wakes a fetch.
-func TestPauseDoublesHoweverARecordReturns(t *testing.T) {
+func TestRetryBackoffDoublesForEveryKindOfRelease(t *testing.T) {
 	for name, giveBack := range map[string]func(*Partition, time.Duration){
 		"release": func(p *Partition, now time.Duration) {
 			_ = p.Acknowledge(now, "", []Ack{{0, 0, []int8{AckRelease}}})
@@ -78,7 +78,7 @@ func TestNewSettingsApplyToWaitingRecords(t *testing.T) {
 	same(t, fetchAt(p, time.Hour, 0, 1000), 2)
 }
 
-func TestFutureTimestampsDoNotAddUp(t *testing.T) {
+func TestFutureTimestampsDoNotAccumulateDelay(t *testing.T) {
 	p := waitingPartition(0, 10*time.Second)
 	var log []int64
 	for second := range 30 { // a record a second, with no timestamp or an absurd one
@@ -92,7 +92,7 @@ func TestFutureTimestampsDoNotAddUp(t *testing.T) {
 }
 
 // A waiting record stalls no partition, and the share state stays bounded.
-func TestWindowCountsUnfinishedRecords(t *testing.T) {
+func TestInFlightWindowCountsOnlyUnfinishedRecords(t *testing.T) {
 	p, state := waitingPartition(time.Hour, 0), &State{}
 	p.Config.MaxLocks = 100
 	for first := int64(0); first < 10_000; first += 10 { // one in 100 fails, and the others differ
@@ -110,7 +110,7 @@ func TestWindowCountsUnfinishedRecords(t *testing.T) {
 	same(t, p.Backlog(10_010).DeferredRecords, private.DeferredRecords{Retries: 100, Paused: 100, Full: true})
 }
 
-func TestRecordsThatAreGivenUpAreCounted(t *testing.T) {
+func TestDiscardedRecordsAreCounted(t *testing.T) {
 	p := waitingPartition(0, 0)
 	p.Config.DeliveryLimit = 1
 	fail := func(now time.Duration, offset int64, kind int8) {

@@ -69,7 +69,7 @@ func checkTargets(counts map[string]int32, clients []ClientInfo, targets []taskR
 	return ""
 }
 
-func TestTasksFollowTheirState(t *testing.T) {
+func TestTasksAreAssignedToProcessesWithLocalState(t *testing.T) {
 	clients := []ClientInfo{{ProcessID: "A"}, {ProcessID: "B", Offsets: []TaskOffset{{Task{"1", 2}, 5}}}, {ProcessID: "C"}}
 	targets := reassign(map[string]int32{"1": 3}, clients, []taskRoles{2: {stateRole("1"): {0}}}, 0)
 	for i, want := range []string{" 1_1", " 1_2", " 1_0"} {

@@ -32,7 +32,7 @@ func TestTasksChangeRolesWithoutClosingTheirState(t *testing.T) {
 	}
 }
 
-func TestTasksWaitForTheirTopics(t *testing.T) {
+func TestTasksAreNotAssignedUntilTopicsExist(t *testing.T) {
 	r := newFixture(t)
 	clear(r.topics)
 	r.expect(join("a", "A"), "2 status 1 active standby")
@@ -88,7 +88,7 @@ func TestStaticMemberKeepsItsTasks(t *testing.T) {
 	r.expect(static(join("b", "A")), "2"+allTasks)
 }
 
-func TestBadHeartbeatsLeaveNoTrace(t *testing.T) {
+func TestInvalidHeartbeatsDoNotChangeTheGroup(t *testing.T) {
 	for want, spoil := range map[string]func(*Heartbeat, []Subtopology){
 		"member id is empty":                func(h *Heartbeat, _ []Subtopology) { h.MemberID = "" },
 		"invalid member epoch -3":           func(h *Heartbeat, _ []Subtopology) { h.Epoch = -3 },

@@ -33,7 +33,7 @@ func kafkaRecords(t testing.TB) (records []*group.MembershipRecord) {
 	return records
 }
 
-func TestRecordsAreKafkas(t *testing.T) {
+func TestRecordEncodingMatchesKafka(t *testing.T) {
 	seen := map[int16]bool{}
 	for _, r := range kafkaRecords(t) {
 		if r.Tombstone() || r.Type == typeTargetEpoch { // package roster writes that one
@@ -85,7 +85,7 @@ func importedFixture(t testing.TB, records []*group.MembershipRecord) *fixture {
 	return r
 }
 
-func TestKafkasGroupKeepsItsTasks(t *testing.T) {
+func TestGroupImportedFromKafkaKeepsItsTasks(t *testing.T) {
 	r := importedFixture(t, kafkaRecords(t))
 	d := r.describe()
 	if d.State != group.Stable || d.Epoch != 4 || len(d.Members) != 2 || *d.Members[1].Endpoint != (Endpoint{"instance2", 8080}) {

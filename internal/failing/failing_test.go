@@ -20,7 +20,7 @@ func expect(t *testing.T, tr *Tracker, failures int) {
 	}
 }
 
-func TestFailureHasItsStartAndItsLastError(t *testing.T) {
+func TestFailureReportsDurationAndLastError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr, w := NewTracker(), Task{Kind: Retention, Topic: "t", Partition: 3}
 		other := Task{Kind: Retention, Topic: "u"}
@@ -40,7 +40,7 @@ func TestFailureHasItsStartAndItsLastError(t *testing.T) {
 	})
 }
 
-func TestFailureEndsWithItsOwner(t *testing.T) {
+func TestFailureIsClearedWhenOwnerEnds(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	tr := NewTracker()
 	tr.Report(Task{Kind: GroupCoordinator, Owner: Until(ctx)}, errFirst)
@@ -50,7 +50,7 @@ func TestFailureEndsWithItsOwner(t *testing.T) {
 	expect(t, tr, 0)
 }
 
-func TestShortFailuresAreNotShown(t *testing.T) {
+func TestFailureWithinGracePeriodIsNotReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := NewTracker()
 		waits, repeats := Task{Kind: GroupCoordinator, Grace: FailoverGrace}, Task{Kind: TxnMarkers, Grace: FailoverGrace, Expiry: RetryExpiry}
@@ -68,7 +68,7 @@ func TestShortFailuresAreNotShown(t *testing.T) {
 	})
 }
 
-func TestRetryNoticesThatTheCauseIsGone(t *testing.T) {
+func TestRetryClearsFailureAfterSuccess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr, w := NewTracker(), Task{Kind: SchemaRegistry}
 		defer testkit.Run(t, tr.Run)()

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestOnePrincipalGetsTheLimitAndOthersAShare(t *testing.T) {
+func TestOtherPrincipalsUseReserveAfterLimitIsReached(t *testing.T) {
 	s := Slots{Limit: 160}
 	takeAll := func(principal string) (n int) {
 		for s.TryAcquire(principal) {
@@ -24,7 +24,7 @@ func TestOnePrincipalGetsTheLimitAndOthersAShare(t *testing.T) {
 	}
 }
 
-func TestALargeLastAdditionLeavesTheReserve(t *testing.T) {
+func TestOvershootDoesNotConsumeReserve(t *testing.T) {
 	var l Usage
 	for l.Allows("greedy", 79, 160) {
 		l.Add("greedy", 79)

@@ -3,7 +3,7 @@ package hostedtest
 import "testing"
 
 // The values are those of the example of a presigned URL in Amazon S3's manual.
-func TestSignatureIsThatOfAmazonsExample(t *testing.T) {
+func TestPresignMatchesAWSExample(t *testing.T) {
 	got := presign("wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY", "examplebucket.s3.amazonaws.com", "/test.txt",
 		"UNSIGNED-PAYLOAD", map[string]string{
 			"X-Amz-Algorithm": "AWS4-HMAC-SHA256", "X-Amz-Date": "20130524T000000Z", "X-Amz-Expires": "86400",

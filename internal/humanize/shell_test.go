@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestAShellReadsANameAsItIs(t *testing.T) {
+func TestShellQuoteRoundTripsThroughShell(t *testing.T) {
 	for _, name := range []string{"a", "", "a;echo hi", "it's", "$HOME", "a`echo hi`", "a\nb", "*", "~", `a\`, "\xff"} {
 		word := ShellQuote(name)
 		out, err := exec.CommandContext(t.Context(), "bash", "-c", "printf '[%s]' "+word).Output()

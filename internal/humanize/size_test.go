@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestSizesAreRead(t *testing.T) {
+func TestParseSize(t *testing.T) {
 	const rejected = "0 false false"
 	for in, want := range map[string]string{
 		"100": "100 true true", "1.5k": "1536 true true", "2 MB": "2097152 true true", "1.1KiB": "1126 false true",
@@ -18,7 +18,7 @@ func TestSizesAreRead(t *testing.T) {
 	}
 }
 
-func TestSizesAreWritten(t *testing.T) {
+func TestFormatSize(t *testing.T) {
 	for n, want := range map[int64]string{1023: "1023 B", 1536: "1.5 KiB", 512 << 20: "512 MiB", 1 << 50: "1.0 PiB"} {
 		if got := Size(n); got != want {
 			t.Errorf("%d: %s, want %s", n, got, want)

@@ -6,7 +6,7 @@ import (
 )
 
 // The texts were recorded from Java.
-func TestNumbersArePrintedAsJavaPrintsThem(t *testing.T) {
+func TestFormattingMatchesJava(t *testing.T) {
 	for _, c := range []struct{ number, decimal, double string }{
 		{"0", "0", "0.0"},
 		{"-0.0", "0.0", "-0.0"},

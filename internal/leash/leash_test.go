@@ -51,7 +51,7 @@ func start(t *testing.T, script string, input []byte) (p *Program, rest func() s
 	}
 }
 
-func TestProgramEndsWithItsChildren(t *testing.T) {
+func TestProgramIsKilledWithItsChildren(t *testing.T) {
 	for name, end := range map[string]func(*Program){
 		"kill":     (*Program).Kill,
 		"deadline": func(p *Program) { p.SetDeadline(time.Now()) },
@@ -71,7 +71,7 @@ func TestProgramEndsWithItsChildren(t *testing.T) {
 	}
 }
 
-func TestInputStaysWholeForAProcessThatIsLetGo(t *testing.T) {
+func TestDetachedProcessCanReadAllInput(t *testing.T) {
 	p, rest := start(t, "exec 3<&0; echo; (sleep 0.2; wc -c <&3) &", make([]byte, 588895))
 	p.Detach()
 	p.runner.Close()
@@ -80,7 +80,7 @@ func TestInputStaysWholeForAProcessThatIsLetGo(t *testing.T) {
 	}
 }
 
-func TestGuardTellsOfItsSignals(t *testing.T) {
+func TestSupervisorReportsSignals(t *testing.T) {
 	l, err := New()
 	check(t, err)
 	defer l.Close()

@@ -60,7 +60,7 @@ func serveHTTP(t *testing.T, l *Limiter) func(text string) *bufio.Reader {
 	}
 }
 
-func TestHTTPConnectionsEndButAStreamStays(t *testing.T) {
+func TestUnauthenticatedHTTPTimesOutButAdmittedStreamDoesNot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := New(Options{Slots: 10})
 		send, start := serveHTTP(t, l), time.Now()
@@ -88,7 +88,7 @@ func TestHTTPConnectionsEndButAStreamStays(t *testing.T) {
 	})
 }
 
-func TestFormIsNotSilentWhileItIsChecked(t *testing.T) {
+func TestLoginFormIsNotEvictedDuringPasswordCheck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		send := serveHTTP(t, New(Options{Slots: 10}))
 		login := send("POST /login HTTP/1.1\r\nHost: x\r\nContent-Type: application/x-www-form-urlencoded\r\n" +
@@ -102,7 +102,7 @@ func TestFormIsNotSilentWhileItIsChecked(t *testing.T) {
 	})
 }
 
-func TestExemptStreamsTakeNoRoom(t *testing.T) {
+func TestExemptStreamsDoNotCountTowardLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := New(Options{Slots: 10})
 		send := serveHTTP(t, l)
@@ -122,7 +122,7 @@ func TestExemptStreamsTakeNoRoom(t *testing.T) {
 	})
 }
 
-func TestRequestThatWaitsForContinueIsAnsweredAtOnce(t *testing.T) {
+func TestExpectContinueRequestGetsImmediateResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		send, start := serveHTTP(t, New(Options{Slots: 10})), time.Now()
 		response := send("POST / HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: 8\r\n\r\n")

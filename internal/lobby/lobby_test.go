@@ -37,7 +37,7 @@ func addSilentPeer(t *testing.T, l *Limiter, port, ip string) *peer {
 }
 
 // Under shortage, the oldest silent connection of a crowd goes.
-func TestOldestOfTheCrowdGoes(t *testing.T) {
+func TestOldestConnectionsOfFloodingAddressAreEvicted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		l := New(Options{Slots: 20, Logger: slog.New(slog.NewTextHandler(&log, nil))})
@@ -61,7 +61,7 @@ func TestOldestOfTheCrowdGoes(t *testing.T) {
 	})
 }
 
-func TestLoginGetsThroughACrowdFromItsOwnAddress(t *testing.T) {
+func TestAuthenticationSurvivesFloodFromSameAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, start := New(Options{}), time.Now()
 		arrive := func(n int) {
@@ -84,7 +84,7 @@ func TestLoginGetsThroughACrowdFromItsOwnAddress(t *testing.T) {
 	})
 }
 
-func TestSlowHonestClientsThatComeAtOnceAllLogIn(t *testing.T) {
+func TestBurstOfSlowClientsAllAuthenticate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := New(Options{Slots: 20})
 		var clients sync.WaitGroup
@@ -107,7 +107,7 @@ func TestSlowHonestClientsThatComeAtOnceAllLogIn(t *testing.T) {
 	})
 }
 
-func TestCrowdOnOnePortDoesNotDelayAnother(t *testing.T) {
+func TestFloodOnOnePortDoesNotDelayAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, start := New(Options{Slots: 20}), time.Now()
 		for range 20 {
@@ -120,7 +120,7 @@ func TestCrowdOnOnePortDoesNotDelayAnother(t *testing.T) {
 	})
 }
 
-func TestBytesCountAndAnyLoginFits(t *testing.T) {
+func TestReceivedBytesAreChargedUpToAQuarterOfTheLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := New(Options{})
 		var all []*peer
@@ -139,7 +139,7 @@ func TestBytesCountAndAnyLoginFits(t *testing.T) {
 }
 
 // Linux queues 4,096 connections, and a newcomer stands behind them all.
-func TestFullQueueOfTheKernelPassesWithinASecond(t *testing.T) {
+func TestFullAcceptQueueDrainsWithinASecond(t *testing.T) {
 	testkit.Slow(t)
 	for name, large := range map[string]int{"silent": 0, "after large requests": 8} {
 		synctest.Test(t, func(t *testing.T) {
@@ -161,7 +161,7 @@ func TestFullQueueOfTheKernelPassesWithinASecond(t *testing.T) {
 	}
 }
 
-func TestLargeLoginDoesNotStandBehindACrowdFromElsewhere(t *testing.T) {
+func TestLargeAuthRequestDoesNotQueueBehindOtherOrigins(t *testing.T) {
 	for port, ip := range map[string]string{"http": "192.0.2.1", "client": "192.0.2.2"} {
 		synctest.Test(t, func(t *testing.T) {
 			l, start := New(Options{}), time.Now()

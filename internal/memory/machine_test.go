@@ -5,7 +5,7 @@ import (
 	"testing/fstest"
 )
 
-func TestMemoryLimitOfTheOwnControlGroupIsFound(t *testing.T) {
+func TestContainerLimitReadsOwnCgroup(t *testing.T) {
 	for want, files := range map[int64]map[string]string{
 		0:   {"proc/self/cgroup": "0::/\n", "sys/fs/cgroup/memory.max": "max\n"},
 		100: {"proc/self/cgroup": "0::/\n", "sys/fs/cgroup/memory.max": "100\n"},
@@ -27,7 +27,7 @@ func TestMemoryLimitOfTheOwnControlGroupIsFound(t *testing.T) {
 	}
 }
 
-func TestTotalIsTheMachineOrItsContainer(t *testing.T) {
+func TestTotalIsMinOfMachineAndContainerLimit(t *testing.T) {
 	const machine = "MemTotal:           4 kB\nMemFree:            1 kB\n"
 	for _, c := range []struct {
 		info, limit string

@@ -21,7 +21,7 @@ func release(t *Ticket) {
 	c.Release()
 }
 
-func TestClaimLargerThanThePoolRunsAlone(t *testing.T) {
+func TestOversizedReservationIsGrantedWhenPoolIsEmpty(t *testing.T) {
 	p := NewPool("", 100)
 	first, _ := p.Try(60)
 	if _, ok := p.Try(60); ok {
@@ -43,7 +43,7 @@ func TestClaimLargerThanThePoolRunsAlone(t *testing.T) {
 	}
 }
 
-func TestSmallClaimsPassLargeOnesWithoutStarvingThem(t *testing.T) {
+func TestSmallReservationsOvertakeLargeWithoutStarvation(t *testing.T) {
 	p := NewPool("", 1000)
 	held := p.Queue(10)
 	large := p.Queue(1000)
@@ -61,7 +61,7 @@ func TestSmallClaimsPassLargeOnesWithoutStarvingThem(t *testing.T) {
 	}
 }
 
-func TestCancelledClaimsHoldNothing(t *testing.T) {
+func TestCancelledTicketHoldsNoMemory(t *testing.T) {
 	p := NewPool("", 100)
 	first := p.Queue(60)
 	blocked, behind := p.Queue(50), p.Queue(55)
@@ -77,7 +77,7 @@ func TestCancelledClaimsHoldNothing(t *testing.T) {
 	}
 }
 
-func TestWorkIsLimitedToTheCores(t *testing.T) {
+func TestCPUWorkPoolGrantsOneReservationPerCore(t *testing.T) {
 	b := New(Options{Limit: 512 << 20})
 	n := 0
 	for _, ok := b.Validation.Try(1); ok; _, ok = b.Validation.Try(1) {
@@ -88,7 +88,7 @@ func TestWorkIsLimitedToTheCores(t *testing.T) {
 	}
 }
 
-func TestAccountChargesOnlyWhatIsNotFree(t *testing.T) {
+func TestAccountChargesOnlyBytesAboveFreeAllowance(t *testing.T) {
 	a := Account{Pool: NewPool("", 100), Free: 10}
 	for _, step := range []struct{ add, want int }{{10, 0}, {200, 200}, {-205, 0}, {6, 1}} {
 		a.Add(step.add)
@@ -104,7 +104,7 @@ func TestAccountChargesOnlyWhatIsNotFree(t *testing.T) {
 
 // All pools and the cache of parsed schemas take at most three quarters of the memory limit, five
 // sixths with a store; a full registry stays below the collector's limit.
-func TestPoolsLeaveRoomBelowTheLimit(t *testing.T) {
+func TestPoolsLeaveHeadroomBelowMemoryLimit(t *testing.T) {
 	for _, limit := range []int64{128 << 20, 256 << 20, 512 << 20, 1 << 30, 2 << 30, 16 << 30} {
 		for cache, bound := range map[int64]int64{0: limit / 4 * 3, 1 << 40: limit / 6 * 5} {
 			b := New(Options{Limit: limit, Cache: cache})
@@ -128,7 +128,7 @@ func TestAThousandSmallRequestsFitInto512MiB(t *testing.T) {
 	}
 }
 
-func TestHTTPHas64MiBWithoutALimitAndFrom1GiB(t *testing.T) {
+func TestHTTPPoolsGet64MiBWithNoLimitOrAtLeast1GiB(t *testing.T) {
 	for _, limit := range []int64{0, 1 << 30, 16 << 30} {
 		if h := New(Options{Limit: limit}).HTTP; h.Bodies.Size()+h.Reading.Size()+h.Pages.Size() != 64<<20 {
 			t.Errorf("with a limit of %d MiB, its pages have %d MiB", limit>>20, h.Pages.Size()>>20)

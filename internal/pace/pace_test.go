@@ -21,7 +21,7 @@ func timeToPass(t *testing.T, p *Limiter, amounts ...int64) time.Duration {
 	return time.Since(began).Round(time.Millisecond)
 }
 
-func TestIdleTimeIsSavedUpToTheBurst(t *testing.T) {
+func TestIdleTimeAccumulatesUpToBurst(t *testing.T) {
 	wants := map[time.Duration]time.Duration{0: 10 * time.Second, time.Second: 9 * time.Second, UnlimitedBurst: 0}
 	for burst, want := range wants {
 		synctest.Test(t, func(t *testing.T) {
@@ -53,7 +53,7 @@ func TestCallersShareTheRate(t *testing.T) {
 	})
 }
 
-func TestNewRateReachesACallerThatWaits(t *testing.T) {
+func TestSetRateAppliesToWaitingCaller(t *testing.T) {
 	for _, c := range []struct{ from, to float64 }{{0, 1e6}, {1, 1e6}, {0, math.MaxInt64}} {
 		synctest.Test(t, func(t *testing.T) {
 			p := &Limiter{}
@@ -78,7 +78,7 @@ func TestRateOfZeroWaitsUntilTheContextEnds(t *testing.T) {
 	})
 }
 
-func TestShortPausesAccumulate(t *testing.T) {
+func TestDelaysBelowSlackAccumulate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &Limiter{Slack: 10 * time.Millisecond}
 		p.SetRate(1000)

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestCostOfAnExpressionIsBounded(t *testing.T) {
+func TestCompileBoundedRejectsExpensiveExpressions(t *testing.T) {
 	for _, c := range []struct{ name, expr, rejection string }{
 		{"ordinary", `orders-\pL+-[0-9]{1,3}`, ""},
 		{"a long list", strings.Repeat("payments.eu.settled|", 1000) + "x", ""},

@@ -13,7 +13,7 @@ import (
 )
 
 // The golden files were written by java.util.Properties itself, as sorted pairs.
-func TestPropertiesAreReadAsJavaDoes(t *testing.T) {
+func TestParseReadsFilesWrittenByJava(t *testing.T) {
 	for _, name := range []string{"java", "crlf"} {
 		t.Run(name, func(t *testing.T) {
 			text, err := os.ReadFile("testdata/" + name + ".properties")
@@ -60,7 +60,7 @@ func javaString(s string) string {
 	return b.String() + `"`
 }
 
-func TestPropertiesKnowTheirLines(t *testing.T) {
+func TestParseRecordsLineNumbers(t *testing.T) {
 	props, err := Parse("# c\n\na=1\\\n  2\n\n b=2\r\nc=3")
 	if err != nil {
 		t.Fatal(err)

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestReferencesAndAllowLists(t *testing.T) {
+func TestResolveReferencesWithAllowLists(t *testing.T) {
 	root := t.TempDir()
 	in := func(name string) string { return filepath.Join(root, name) }
 	if err := errors.Join(

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestChangesLeaveTheOriginalAlone(t *testing.T) {
+func TestUpdatesDoNotModifyOriginalTree(t *testing.T) {
 	var none Tree[string]
 	keys := []string{"b", "abc", "a"}
 	all := WithAll(none, len(keys), func(i int) ([]byte, string) { return []byte(keys[i]), keys[i] })

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestLeftSkipsAPause(t *testing.T) {
+func TestTimeUntilExpiryExcludesDowntime(t *testing.T) {
 	const day = 24 * time.Hour
 	now := time.Unix(1.8e9, 0)
 	cutoff := func(term time.Duration) time.Time { // the cluster was off for 30 days, until 5 days ago

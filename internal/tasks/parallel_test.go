@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 )
 
-func TestEachCallsOnceForEveryIndexWithinItsBound(t *testing.T) {
+func TestEachVisitsEveryIndexOnceWithinWorkerLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var begun atomic.Int32
 		calls, release := make([]int, 10), make(chan struct{})
@@ -30,7 +30,7 @@ func TestEachCallsOnceForEveryIndexWithinItsBound(t *testing.T) {
 	})
 }
 
-func TestUntilErrorStartsNothingAfterAFailure(t *testing.T) {
+func TestUntilErrorStopsAfterFirstFailure(t *testing.T) {
 	var called []int
 	failure := errors.New("failed")
 	err := UntilError(1, 5, func(i int) error {

@@ -34,7 +34,7 @@ func TestPortIsReservedOnlyOnce(t *testing.T) {
 	}
 }
 
-func TestPortOfAnotherProgramIsNotReserved(t *testing.T) {
+func TestReserveAddrSkipsPortInUse(t *testing.T) {
 	var other net.Listener
 	if !t.Run("a listener outlives its reservation", func(t *testing.T) { other = ListenReserved(t, "127.0.0.1") }) {
 		return

@@ -5,14 +5,14 @@ import (
 	"testing"
 )
 
-func TestAnAnchorIsValidInLaterDocuments(t *testing.T) {
+func TestYAMLAnchorIsValidInLaterDocuments(t *testing.T) {
 	got := fmt.Sprint(YAML[sample]([]byte("labels: &common {a: b}\n---\nlabels: {<<: *common, c: d}")))
 	if want := "[{[] map[a:b]} {[] map[a:b c:d]}] <nil>"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
 
-func TestYAMLErrorsGiveTheLineOfTheMistake(t *testing.T) {
+func TestYAMLErrorsReportLineNumber(t *testing.T) {
 	for text, want := range map[string]string{
 		"items:\n- name: a\n  count:1\n\n- name: b": "not valid YAML: line 5: could not find expected ':' " +
 			"while scanning a simple key that starts on line 3",

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/text/encoding/unicode"
 )
 
-func TestOnlyALeadingByteOrderMarkChangesTheBytes(t *testing.T) {
+func TestInputIsUnchangedWithoutLeadingByteOrderMark(t *testing.T) {
 	const text = "\nü😀\r\n\n"
 	for in, want := range map[string]string{
 		"": "", "a": "a", "\xef\xbb": "\xef\xbb", "\xff\n\xfe\x00": "\xff\n\xfe\x00", "a\n\ufeff": "a\n\ufeff",
@@ -32,7 +32,7 @@ func (p *openPipe) Read([]byte) (int, error) {
 	return 0, errors.New("blocked")
 }
 
-func TestAShortFirstLineIsNotWithheld(t *testing.T) {
+func TestReaderReturnsShortFirstLineWithoutBlocking(t *testing.T) {
 	for _, line := range []string{"\n", "a\n", "\r\n", "\xff\n"} {
 		pipe, got := new(openPipe), make([]byte, len(line))
 		in := NewReader(io.MultiReader(iotest.OneByteReader(strings.NewReader(line)), pipe))

@@ -16,7 +16,7 @@ var splitSeeds = []string{
 }
 
 // Every byte in every place of the seeds, and every end.
-func TestSplitAgreesWithTheDecoder(t *testing.T) {
+func TestParserAgreesWithEncodingJSON(t *testing.T) {
 	for _, seed := range splitSeeds {
 		for i := range len(seed) {
 			checkSplit(t, []byte(seed[:i]))

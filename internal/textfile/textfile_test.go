@@ -58,7 +58,7 @@ var tableVariants = map[string]string{
 	"Excel's sep=;": "sep=;\n" + strings.ReplaceAll(cleanTable, ",", ";"),
 }
 
-func TestSavedTablesReadLikeTheCleanOne(t *testing.T) {
+func TestTableVariantsParseLikePlainCSV(t *testing.T) {
 	for name, text := range tableVariants {
 		if rows, err := readTable(text); err != nil || fmt.Sprintf("%q", rows) != `[["a" "ü😀"] ["b" ""]]` {
 			t.Errorf("%s: %q, %v", name, rows, err)
@@ -66,7 +66,7 @@ func TestSavedTablesReadLikeTheCleanOne(t *testing.T) {
 	}
 }
 
-func TestTablesAreNotGuessed(t *testing.T) {
+func TestAmbiguousTablesAreRejectedOrReadLiterally(t *testing.T) {
 	for text, want := range map[string]string{
 		"key,value,0\n":            `[["key" "value" "0"]] <nil>`,
 		"key,value\n a, b\n":       `[[" a" " b"]] <nil>`,
@@ -180,7 +180,7 @@ func readJSON(text string) (got string) {
 	return got + fmt.Sprint(v, err)
 }
 
-func TestDocuments(t *testing.T) {
+func TestDecodeYAMLAndJSONDocuments(t *testing.T) {
 	for text, want := range yamlDocuments {
 		if got := fmt.Sprint(YAML[sample]([]byte(text))); !strings.Contains(got, want) {
 			t.Errorf("%q: %s; want %s", text, got, want)

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestBackoffGrowsToItsBound(t *testing.T) {
+func TestBackoffGrowsUpToMax(t *testing.T) {
 	for _, c := range []struct {
 		b    Backoff
 		n    int
@@ -27,7 +27,7 @@ func TestBackoffGrowsToItsBound(t *testing.T) {
 	}
 }
 
-func TestJitterStaysInTheUpperHalf(t *testing.T) {
+func TestJitterShortensDelayByAtMostHalf(t *testing.T) {
 	seen := map[time.Duration]bool{}
 	for range 1000 {
 		seen[Backoff{First: 1, Max: 4, Jitter: true}.Delay(9)] = true

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestUntilEndsAtAMultipleOfTheInterval(t *testing.T) {
+func TestUntilTickAlignsToInterval(t *testing.T) {
 	const interval = 200 * time.Millisecond
 	for _, c := range []struct{ after, want time.Duration }{
 		{0, 200}, {1, 199}, {100, 100}, {175, 25}, {176, 224}, {199, 201},

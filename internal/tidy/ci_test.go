@@ -67,7 +67,7 @@ func runChecks(t *testing.T, line string) checkRun {
 	return checkRun{cmd.ProcessState.ExitCode(), string(output), slices.Sorted(strings.Lines(string(calls)))}
 }
 
-func TestChecksGoOnAfterFailures(t *testing.T) {
+func TestChecksContinueAfterFailures(t *testing.T) {
 	for _, line := range []string{"bash .ci/run", "bash .ci/long", "make race"} {
 		good, bad := runChecks(t, line), runChecks(t, "FAIL='^(make|go test|.*sh )' "+line)
 		if good.status != 0 || bad.status == 0 || !slices.Equal(good.calls, bad.calls) {
@@ -80,7 +80,7 @@ func TestChecksGoOnAfterFailures(t *testing.T) {
 	}
 }
 
-func TestChecksEndWithTheFailuresAndTheCommandThatRepeatsThem(t *testing.T) {
+func TestCheckSummaryListsFailuresAndRerunCommand(t *testing.T) {
 	for _, c := range []struct{ script, fail string }{
 		{"run", "."}, {"run", "make lint"}, {"run", "make ostest"}, {"long", "."},
 	} {
@@ -111,7 +111,7 @@ func TestUnknownStepRunsNothing(t *testing.T) {
 	}
 }
 
-func TestOnlyAStarvedLifeIsRepeatedAndOnlyOnce(t *testing.T) {
+func TestOnlyAStarvedSoakRunIsRetriedAndOnlyOnce(t *testing.T) {
 	for env, want := range map[string]struct{ soakRuns, status int }{
 		"STARVED=0": {1, 0}, "STARVED=1": {2, 0}, "STARVED=2": {2, 1}, "FAIL=life": {1, 1},
 	} {

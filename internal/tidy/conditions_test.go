@@ -10,7 +10,7 @@ import (
 
 // A reader takes the statement before a condition for a part of the test. An effect that hides
 // there is easily missed, and is lost when somebody deletes the branch.
-func TestConditionsSetOnlyWhatTheyTest(t *testing.T) {
+func TestConditionInitStatementsSetOnlyTestedVariables(t *testing.T) {
 	for _, s := range slices.DeleteFunc(allSources(t), source.isGenerated) {
 		for n := range ast.Preorder(s.file) {
 			if first, tests := partsOfCondition(n); first != nil && !setsWhatIsTested(first, tests) {

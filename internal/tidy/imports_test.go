@@ -41,7 +41,7 @@ func (s source) imports() (own, foreign []string) {
 
 // The compiler refuses only cycles of packages. Two folders can still import each other through
 // different packages, and then neither can be read without the other.
-func TestNoFolderImportsUpward(t *testing.T) {
+func TestImportsFollowTheLayering(t *testing.T) {
 	order, _ := importsPage(t)
 	rank := func(pkg string) int {
 		folder, _, _ := strings.Cut(pkg, "/")

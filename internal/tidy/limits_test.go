@@ -13,7 +13,7 @@ import (
 )
 
 // Each line of limits.tsv has the first cell of a row, and the constants that its second cell quotes.
-func TestTheTableOfLimitsHasTheCodesNumbers(t *testing.T) {
+func TestDocumentedLimitsMatchConstants(t *testing.T) {
 	read := func(path string) string {
 		text, err := os.ReadFile(path)
 		if err != nil {

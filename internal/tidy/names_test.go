@@ -19,7 +19,7 @@ var (
 
 // A comment must not name an identifier or a file that was renamed or removed. testdata/foreign-names.txt lists the names
 // of other programs and libraries.
-func TestCommentsNameWhatExists(t *testing.T) {
+func TestCommentsReferOnlyToExistingNames(t *testing.T) {
 	foreign, err := os.ReadFile("testdata/foreign-names.txt")
 	if err != nil {
 		t.Fatal(err)

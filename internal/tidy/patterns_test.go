@@ -10,7 +10,7 @@ import (
 
 // A pattern that is compiled at the start slows every command. A wrong one that is compiled at
 // first use would end a broker.
-func TestPatternsOfPackagesAreLazyAndValid(t *testing.T) {
+func TestPackageLevelRegexpsAreLazyAndValid(t *testing.T) {
 	for _, s := range sources(t) {
 		for _, d := range s.file.Decls {
 			if _, ok := d.(*ast.GenDecl); !ok || covers("test/...", s.pkg) {

@@ -12,7 +12,7 @@ const (
 	root   = "../.."
 )
 
-func TestNothingIsWrittenThroughAMapping(t *testing.T) {
+func TestNothingIsWrittenThroughAMemoryMapping(t *testing.T) {
 	for _, s := range sources(t) {
 		ast.Inspect(s.file, func(n ast.Node) bool {
 			if x, ok := n.(*ast.SelectorExpr); ok && x.Sel.Name == "PROT_WRITE" {
@@ -42,7 +42,7 @@ func TestNoInitAndNoPanicGuards(t *testing.T) {
 	}
 }
 
-func TestEveryPackageSaysWhatItIsFor(t *testing.T) {
+func TestEveryPackageHasAPackageComment(t *testing.T) {
 	documented := map[string]bool{}
 	all := map[string]bool{}
 	for _, s := range sources(t) {

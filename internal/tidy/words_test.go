@@ -41,7 +41,7 @@ var allowedPhrases = map[string][]string{
 // Files other than Go's whose every line users read.
 var textFiles = []string{"config/options.tsv", "cmd/kctl/internal/metricscmd/rules.yaml"}
 
-func TestTextsForUsersHaveKafkasWords(t *testing.T) {
+func TestUserFacingTextUsesKafkaTerminology(t *testing.T) {
 	texts := map[string]string{} // by position
 	for _, s := range sources(t) {
 		if !covers("test/...", s.pkg) && !strings.HasSuffix(s.pkg, "test") && s.pkg != "internal/testkit" {
@@ -116,7 +116,7 @@ func (s source) addPhrases(texts map[string]string) {
 }
 
 // Scripts wait for "ready in" in a broker's output, so "already in use" would end their wait early.
-func TestOnlyTheBannerSaysReadyIn(t *testing.T) {
+func TestOnlyTheBannerContainsReadyIn(t *testing.T) {
 	texts := map[string]string{}
 	for _, s := range sources(t) {
 		if covers("node/...", s.pkg) {

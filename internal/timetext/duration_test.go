@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestFlagsAndSettingsReadTheSameDurations(t *testing.T) {
+func TestDurationAndDurationInAgree(t *testing.T) {
 	for text, millis := range map[string]int64{
 		"1h30m": 5400_000, "90min": 5400_000, "90 MIN": 5400_000, "1H 30m": 5400_000, "1.5h": 5400_000,
 		"1.1h": 3960_000, ".5s": 500, "5.s": 5000, "010s": 10_000, "1w2D": 9 * 86400_000, "5MS": 5, "0s": 0,
@@ -33,7 +33,7 @@ func TestFlagsAndSettingsReadTheSameDurations(t *testing.T) {
 	}
 }
 
-func TestDurationTakesBareMillisecondsAndFractionsOfThem(t *testing.T) {
+func TestBareNumberIsParsedAsMilliseconds(t *testing.T) {
 	for _, text := range []string{"1.5", " 1.5 ", "1.5ms", "1500us"} {
 		if got, err := Duration(text); err != nil || got != 1500*time.Microsecond {
 			t.Errorf("%q: %s, %v", text, got, err)
@@ -41,7 +41,7 @@ func TestDurationTakesBareMillisecondsAndFractionsOfThem(t *testing.T) {
 	}
 }
 
-func TestCountIsExactBeyond292Years(t *testing.T) {
+func TestDurationInIsExactBeyond292Years(t *testing.T) {
 	const rejected = -1
 	for _, c := range []struct {
 		text string

@@ -7,7 +7,7 @@ import (
 	_ "time/tzdata"
 )
 
-func TestUsualSpellingsOfAZone(t *testing.T) {
+func TestTimeAcceptsCommonZoneFormats(t *testing.T) {
 	for _, s := range []string{
 		"2024-03-05 14:07:09.123+01", "2024-03-05 14:07:09.123+0100", "2024-03-05 14:07:09.123 +01:00",
 		"2024-03-05T14:07:09,123+01:00", "2024-03-05 13:07:09.123 UTC", "2024-03-05t13:07:09.123z",
@@ -29,7 +29,7 @@ func TestUsualSpellingsOfAZone(t *testing.T) {
 	}
 }
 
-func TestTimesThatDoNotFitOrHaveTwoReadings(t *testing.T) {
+func TestOutOfRangeAndAmbiguousTimesAreRejected(t *testing.T) {
 	for s, want := range map[string]string{
 		"1709647629123456": "milliseconds", "1709647629123456789": "milliseconds", "17096476291234567890123": "milliseconds",
 		"2024-03-05 14:07 CST": "ambiguous", "2024-03-05 14:07+25": "unknown", "2024-03-05 14:07+130": "unknown",
@@ -54,7 +54,7 @@ func FuzzDuration(f *testing.F) {
 	})
 }
 
-func TestADateInDigitsIsNeverMilliseconds(t *testing.T) {
+func TestNumericDateIsNotParsedAsMilliseconds(t *testing.T) {
 	for s, want := range map[string]string{
 		"20261001": "2026-10-01T00:00:00Z", "2026100114": "2026-10-01T14:00:00Z", "202610011405": "2026-10-01T14:05:00Z",
 		"20240101000000": "2024-01-01T00:00:00Z", "+19991231235959": "1999-12-31T23:59:59Z",
@@ -71,7 +71,7 @@ func TestADateInDigitsIsNeverMilliseconds(t *testing.T) {
 	}
 }
 
-func TestPastRefusesTheFarFuture(t *testing.T) {
+func TestPastTimeRejectsFarFuture(t *testing.T) {
 	now := time.Date(2026, 10, 1, 23, 0, 0, 0, time.UTC)
 	for s, rejected := range map[string]bool{
 		"-2h": false, "now": false, "2026-10-03": false, "2026-10-04": true, "2062-10-01": true, "20241301000000": true,

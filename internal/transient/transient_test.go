@@ -11,7 +11,7 @@ import (
 )
 
 // Consumers outlive errors that franz-go only reports.
-func TestOnlyReportsPass(t *testing.T) {
+func TestPollErrorClassification(t *testing.T) {
 	session := func(err error) error { return fmt.Errorf("t-0: %w", &kgo.ErrGroupSession{Err: err}) }
 	for err, want := range map[error]bool{
 		&kgo.ErrDataLoss{}:                           true,

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestTextFormIsKafkas(t *testing.T) {
+func TestStringFormatMatchesKafka(t *testing.T) {
 	const text = "MkU3OEVBNTcwNTJENDM2Qg" // what Kafka's storage tool prints for these bytes
 	u, err := Parse(text)
 	if err != nil {
@@ -20,7 +20,7 @@ func TestTextFormIsKafkas(t *testing.T) {
 	}
 }
 
-func TestParseRefuses(t *testing.T) {
+func TestParseRejectsInvalidInput(t *testing.T) {
 	for _, s := range []string{"", "abc", "MkU3OEVBNTcwNTJENDM2QgA", "MkU3OEVBNTcwNTJENDM2+g"} {
 		if _, err := Parse(s); err == nil {
 			t.Errorf("Parse(%q) succeeded", s)

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestSyncOfTheDisk(t *testing.T) {
+func TestDiskSyncMakesAllFilesDurable(t *testing.T) {
 	m := NewMem(1)
 	f := NewFaulty(m)
 	must(t, f.MkdirAll("/d/e", 0o755))
@@ -32,7 +32,7 @@ func TestSyncOfTheDisk(t *testing.T) {
 }
 
 // A sync that failed leaves pages that count as clean.
-func TestFailedSyncOfTheDiskLosesPages(t *testing.T) {
+func TestFailedDiskSyncLosesDirtyPages(t *testing.T) {
 	m := NewMem(1)
 	f := NewFaulty(m)
 	put(t, f, "/a", "old", true)
@@ -51,7 +51,7 @@ func TestFailedSyncOfTheDiskLosesPages(t *testing.T) {
 	}
 }
 
-func TestSyncOfTheSystemsDisk(t *testing.T) {
+func TestDiskSyncOnRealFileSystem(t *testing.T) {
 	dir := t.TempDir()
 	put(t, OS(), filepath.Join(dir, "a"), "x", false)
 	d, err := OS().OpenDisk(dir)

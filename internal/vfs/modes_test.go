@@ -11,7 +11,7 @@ import (
 )
 
 // New data is closed to other users, and existing files keep their modes.
-func TestNewFilesAreClosedToOthers(t *testing.T) {
+func TestNewFilesGiveNoPermissionsToOtherUsers(t *testing.T) {
 	dir := t.TempDir()
 	old := filepath.Join(dir, "old")
 	if err := errors.Join(os.WriteFile(old, nil, 0o644), os.Chmod(old, 0o644),
@@ -31,7 +31,7 @@ func TestNewFilesAreClosedToOthers(t *testing.T) {
 	}
 }
 
-func TestOthersCanReadOnlyThroughOpenDirectories(t *testing.T) {
+func TestOthersCanReadRequiresSearchableDirectories(t *testing.T) {
 	root, err := os.MkdirTemp("/tmp", "modes") // the test's own directory is closed
 	if err != nil {
 		t.Fatal(err)

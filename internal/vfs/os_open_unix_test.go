@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestReadSmallGivesTheWholeFileOrNothing(t *testing.T) {
+func TestReadSmallReturnsWholeFileOrNothing(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "f")
 	for size, small := range map[int]bool{0: true, 43: true, 1024: true, 1025: false} {

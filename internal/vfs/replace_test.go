@@ -45,7 +45,7 @@ func (s *stepsFS) SyncDir(name string) error {
 	return s.FS.SyncDir(name)
 }
 
-func TestUserFileIsDurableAndHasItsMode(t *testing.T) {
+func TestWriteUserFileIsDurableAndSetsMode(t *testing.T) {
 	home := t.TempDir()
 	path := filepath.Join(home, "keys", "ca")
 	for _, c := range []struct {

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestReserveTakesRoomAndLeavesTheSize(t *testing.T) {
+func TestPreallocateAllocatesBlocksWithoutChangingSize(t *testing.T) {
 	f, err := OS().OpenFile(filepath.Join(t.TempDir(), "f"), os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
 		t.Fatal(err)
@@ -40,7 +40,7 @@ func TestReserveTakesRoomAndLeavesTheSize(t *testing.T) {
 	}
 }
 
-func TestOtherFileSystemsGainNothingFromReserving(t *testing.T) {
+func TestPreallocationDoesNotHelpOnOtherFileSystems(t *testing.T) {
 	f, err := OS().OpenFile("/proc/self/stat", os.O_RDONLY, 0)
 	if err != nil {
 		t.Fatal(err)

@@ -44,7 +44,7 @@ func TestSyncPrefixLeavesNoDirtyPage(t *testing.T) {
 	}
 }
 
-func TestWriteBackAndPrefetchKeepToTheirRange(t *testing.T) {
+func TestWriteBackAndPrefetchStayWithinRange(t *testing.T) {
 	const n = 4 << 20
 	f := openOS(t, filepath.Join(t.TempDir(), "f"), os.O_RDWR)
 	if !f.PreallocationHelps() {

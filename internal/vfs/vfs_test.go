@@ -56,7 +56,7 @@ func get(t testing.TB, fsys FS, name string) string {
 }
 
 // The filesystem in memory does what the real one does, for any sequence of operations.
-func TestMemBehavesLikeTheSystem(t *testing.T) {
+func TestMemMatchesRealFileSystem(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		root, err := os.MkdirTemp("", "vfs")
 		if err != nil {
@@ -134,7 +134,7 @@ func doStep(fsys FS, root string, step int, p, q string, off int64, n int) strin
 	}
 }
 
-func TestPowerCutKeepsExactlyWhatWasSyncedAtLeast(t *testing.T) {
+func TestPowerLossPreservesSyncedData(t *testing.T) {
 	outcomes := map[string]bool{}
 	for seed := range uint64(200) {
 		m := NewMem(seed)
@@ -179,7 +179,7 @@ func TestPowerCutKeepsExactlyWhatWasSyncedAtLeast(t *testing.T) {
 	}
 }
 
-func TestLoseUnsyncedIsTheWorstCut(t *testing.T) {
+func TestLoseUnsyncedDropsAllUnsyncedData(t *testing.T) {
 	m := NewMem(1)
 	must(t, m.MkdirAll("/d", 0o755))
 	must(t, m.SyncDir("/"))
@@ -198,7 +198,7 @@ func TestLoseUnsyncedIsTheWorstCut(t *testing.T) {
 	}
 }
 
-func TestRenameIsKeptWholeOrNotAtAll(t *testing.T) {
+func TestRenameIsAtomicAcrossPowerLoss(t *testing.T) {
 	for seed := range uint64(100) {
 		m := NewMem(seed)
 		put(t, m, "/a", "A", true)
@@ -212,7 +212,7 @@ func TestRenameIsKeptWholeOrNotAtAll(t *testing.T) {
 	}
 }
 
-func TestPowerCutRepeatsUnderItsSeed(t *testing.T) {
+func TestPowerLossIsDeterministicForSeed(t *testing.T) {
 	run := func() string {
 		m := NewMem(42)
 		for i := range 50 {
@@ -232,7 +232,7 @@ func TestPowerCutRepeatsUnderItsSeed(t *testing.T) {
 	}
 }
 
-func TestFailedSyncDropsItsPages(t *testing.T) {
+func TestFailedSyncLosesDirtyPages(t *testing.T) {
 	m := NewMem(1)
 	f := NewFaulty(m)
 	put(t, f, "/a", strings.Repeat("a", 2*pageSize), true)
@@ -257,7 +257,7 @@ func TestFailedSyncDropsItsPages(t *testing.T) {
 	}
 }
 
-func TestFullMemoryDiskTakesWhatFits(t *testing.T) {
+func TestWriteToFullMemDiskIsPartial(t *testing.T) {
 	m := NewMem(1)
 	m.SetCapacity(10)
 	f, err := m.OpenFile("/a", os.O_CREATE|os.O_RDWR, 0o644)
@@ -323,7 +323,7 @@ func TestCrashAtEveryOperation(t *testing.T) {
 	}
 }
 
-func TestShortWritesGoOnUntilAllIsWritten(t *testing.T) {
+func TestWritevContinuesAfterShortWrite(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		bufs := rapid.SliceOfN(rapid.SliceOfN(rapid.Byte(), 0, 20), 1, 30).Draw(t, "bufs")
 		want := slices.Concat(bufs...)
@@ -346,7 +346,7 @@ func TestShortWritesGoOnUntilAllIsWritten(t *testing.T) {
 	})
 }
 
-func TestWritevTakesMoreBuffersThanTheSystem(t *testing.T) {
+func TestWritevAcceptsMoreBuffersThanIOVMax(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "f")
 	f, err := OS().OpenFile(name, os.O_CREATE|os.O_RDWR, 0o644)
 	must(t, err)
@@ -363,7 +363,7 @@ func TestWritevTakesMoreBuffersThanTheSystem(t *testing.T) {
 	}
 }
 
-func TestLockKeepsASecondProcessOut(t *testing.T) {
+func TestLockIsExclusive(t *testing.T) {
 	for name, fsys := range map[string]FS{"system": OS(), "memory": NewMem(1)} {
 		dir := t.TempDir()
 		must(t, fsys.MkdirAll(dir, 0o755))
@@ -385,7 +385,7 @@ func TestLockKeepsASecondProcessOut(t *testing.T) {
 	}
 }
 
-func TestGuardTurnsAFaultIntoAnError(t *testing.T) {
+func TestCatchMappingFaultReturnsError(t *testing.T) {
 	f, err := OS().OpenFile(filepath.Join(t.TempDir(), "f"), os.O_CREATE|os.O_RDWR, 0o644)
 	must(t, err)
 	must(t, f.Truncate(2*pageSize))
@@ -407,7 +407,7 @@ func TestGuardTurnsAFaultIntoAnError(t *testing.T) {
 	_ = CatchMappingFault(func() { var p *int; *p = 1 })
 }
 
-func TestCloseNeverLetsAWriteReachAnotherFile(t *testing.T) {
+func TestWriteDuringCloseNeverReachesReusedDescriptor(t *testing.T) {
 	dir := t.TempDir()
 	for i := range 200 {
 		f, err := OS().OpenFile(filepath.Join(dir, "victim"), os.O_CREATE|os.O_RDWR, 0o644)

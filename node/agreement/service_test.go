@@ -106,7 +106,7 @@ func TestIdleMessagesDoNotGrowWithBrokersOrSettings(t *testing.T) {
 	}
 }
 
-func TestAReportTakesEffectWithoutWaitingForTheReceiversRound(t *testing.T) {
+func TestReportedDefaultsApplyBeforeReceiversNextRound(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	receiver := c.services[1]
 	defer testkit.Run(t, func(ctx context.Context) error { receiver.runPublishing(ctx, nil); return nil })()

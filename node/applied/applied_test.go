@@ -22,7 +22,7 @@ func checkpointAt(generation, index uint64) Checkpoint {
 	return Checkpoint{Run: uuid.UUID{1}, Generation: generation, Index: index, Term: 2, Sum: 7}
 }
 
-func TestDamagedNoteProvesNothing(t *testing.T) {
+func TestCorruptCheckpointIsIgnored(t *testing.T) {
 	dir, whole := t.TempDir(), checkpointAt(1, 9).encode()
 	for i := range whole {
 		flipped := slices.Clone(whole)
@@ -36,7 +36,7 @@ func TestDamagedNoteProvesNothing(t *testing.T) {
 	}
 }
 
-func TestNewestNoteOfTheLastRunCounts(t *testing.T) {
+func TestReadNewestUsesOnlyCheckpointsOfLastRun(t *testing.T) {
 	disk, data, logs := vfs.OS(), t.TempDir(), []string{t.TempDir(), t.TempDir()}
 	for _, c := range []struct {
 		start dirstate.StartRecord
@@ -55,7 +55,7 @@ func TestNewestNoteOfTheLastRunCounts(t *testing.T) {
 	}
 }
 
-func TestKeeperFollowsAndWritesAtTheStop(t *testing.T) {
+func TestWriterTracksChangesAndWritesAtShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var index atomic.Uint64
 		changed := make(chan struct{}, 1)

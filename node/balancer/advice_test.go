@@ -26,7 +26,7 @@ func layout(brokers, partitions int) planner.Request {
 	return r
 }
 
-func TestLargeClusterIsPlannedAgainOnlyAfterAMaterialChange(t *testing.T) {
+func TestPlanOfLargeClusterIsCachedUntilInputsChange(t *testing.T) {
 	grow := func(percent int64) func(*planner.Request) {
 		return func(r *planner.Request) {
 			for i := range r.Partitions {

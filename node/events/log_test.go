@@ -103,7 +103,7 @@ func reasonsOf(page private.Events) (reasons []private.GapReason) {
 	return reasons
 }
 
-func TestEventsSurviveKillsAndPowerCuts(t *testing.T) {
+func TestEventsSurviveKillAndPowerLoss(t *testing.T) {
 	withLog(t, func(r *logFixture) {
 		r.add("a", "b\nc")
 		r.expect("a b\nc")
@@ -115,7 +115,7 @@ func TestEventsSurviveKillsAndPowerCuts(t *testing.T) {
 	})
 }
 
-func TestTornTailIsDroppedAndDamageIsTold(t *testing.T) {
+func TestTornTailIsDroppedAndCorruptionIsReported(t *testing.T) {
 	withLog(t, func(r *logFixture) {
 		r.add("first", "second", "third")
 		whole := r.file()
@@ -189,7 +189,7 @@ func TestAppendDoesNotWaitForTheDisk(t *testing.T) {
 	})
 }
 
-func TestEventsExpireButNotByAWrongClock(t *testing.T) {
+func TestWrongClockDoesNotExpireEvents(t *testing.T) {
 	withLog(t, func(r *logFixture) {
 		r.add("old")
 		time.Sleep(20 * day)
@@ -209,7 +209,7 @@ func TestEventsExpireButNotByAWrongClock(t *testing.T) {
 	})
 }
 
-func TestFloodPushesOutOnlyItsOwnKind(t *testing.T) {
+func TestEventFloodEvictsOnlyEventsOfSameSource(t *testing.T) {
 	change := func(user, name, subject string) private.Event {
 		return private.Event{Kind: private.EventChange, User: user, Name: name, Subject: subject}
 	}

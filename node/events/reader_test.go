@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestAnEventOfTwoBrokersIsToldOnceAndAWrongClockIsNamed(t *testing.T) {
+func TestMergeDeduplicatesEventsAndReportsClockSkew(t *testing.T) {
 	withLog(t, func(r *logFixture) {
 		r.shift = time.Hour
 		r.restart()

@@ -40,7 +40,7 @@ func expectMetrics(t *testing.T, e *Checker, clearance health.AccessLevel, want 
 
 // `karst_findings` has what doctor finds, never delays a scrape, is unknown when stale, and shows
 // findings about security only to a login that may see them.
-func TestScrapesGetOnlyCurrentFindingsThatTheyMaySee(t *testing.T) {
+func TestScrapeReturnsOnlyCurrentAndAuthorizedFindings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var examined atomic.Int32
 		var deposed atomic.Bool
@@ -75,7 +75,7 @@ func TestScrapesGetOnlyCurrentFindingsThatTheyMaySee(t *testing.T) {
 	})
 }
 
-func TestTheTimerExaminesOnDutyAndPausesByCost(t *testing.T) {
+func TestTimerChecksOnlyWhileActiveAndBacksOffByCost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var onDuty atomic.Bool
 		var takes, observed atomic.Int64
@@ -103,7 +103,7 @@ func TestTheTimerExaminesOnDutyAndPausesByCost(t *testing.T) {
 	})
 }
 
-func TestAnExaminationThatHangsHasCheckedNothing(t *testing.T) {
+func TestTimedOutHealthCheckReportsNoFindings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := New(Options{Interval: time.Second, Check: func(ctx context.Context) Result {
 			<-ctx.Done()

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-func TestStatusOfTheStoreHidesNamesAndKeepsFailures(t *testing.T) {
+func TestArchiveStatusRedactsNamesButKeepsFailures(t *testing.T) {
 	kept := &private.RestoreStatus{Topic: "salaries", Errors: []private.Note{{Topic: "salaries", Text: "salaries-0"}}}
 	kept.Notes = kept.Errors
 	a := private.ArchiveStatus{

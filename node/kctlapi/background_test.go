@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-func TestFailuresAreCountedForAllAndExplainedByRight(t *testing.T) {
+func TestBackgroundFailureDetailsRequirePermission(t *testing.T) {
 	failures := failing.NewTracker()
 	for cause, w := range map[string]failing.Task{
 		"anybody's":      {Kind: failing.GroupCoordinator, Topic: metadata.OffsetsTopic},

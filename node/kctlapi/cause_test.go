@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-func TestResponsesCarryTheirCause(t *testing.T) {
+func TestResponsesIncludeCauseCode(t *testing.T) {
 	check := func(want, got private.Cause, text string) {
 		t.Helper()
 		if got != want {

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-func TestOnlyPartitionsThatNoRestoreWillOpenCountAsUnserved(t *testing.T) {
+func TestUnservedCountExcludesPartitionsBeingRestored(t *testing.T) {
 	topic, failure, closed := uuid.UUID{4}, metadata.RestoreNote{Text: "gone"}, new(plan.IngestState(metadata.IngestRunning))
 	for name, c := range map[string]struct {
 		restore             metadata.Restore

@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestGrowthCoversAtLeastAWindow(t *testing.T) {
+func TestDiskGrowthSpansAtLeastOneWindow(t *testing.T) {
 	var g diskGrowth
 	began := time.Now()
 	// The disk loses a byte each second.
@@ -20,7 +20,7 @@ func TestGrowthCoversAtLeastAWindow(t *testing.T) {
 	}
 }
 
-func TestASingleStepIsNoGrowth(t *testing.T) {
+func TestDiskGrowthIgnoresSingleJump(t *testing.T) {
 	var g diskGrowth
 	for minute, usable := range []int64{900, 900, 900, 500, 500} {
 		dirs := []private.LogDir{{Path: "/d", Usable: usable}}

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-func TestStatusOfAMirrorHidesNamesAndKeepsStates(t *testing.T) {
+func TestMirrorStatusRedactsNamesButKeepsStates(t *testing.T) {
 	m := private.Mirror{
 		Settings: map[string]string{"topics.include": "public,salaries", "bootstrap.servers": "old:9092"},
 		Topics: []private.MirrorTopic{

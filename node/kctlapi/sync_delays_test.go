@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestLateSyncsLastOnlyWithoutABreakOrABacklog(t *testing.T) {
+func TestSyncDelayPeriodRestartsAfterGapOrCatchUp(t *testing.T) {
 	var s syncDelays
 	for _, step := range []struct {
 		why                                string

@@ -24,7 +24,7 @@ func (d denyListCaller) Sees(t acl.ResourceType, name string) bool {
 	return d.May(acl.Describe, t, name)
 }
 
-func TestAnswersHideWhatTheCallerMayNotSee(t *testing.T) {
+func TestResponsesAreRedactedByACLs(t *testing.T) {
 	var responses struct {
 		Logs    private.DescribeLogsResponse
 		Cluster private.Cluster

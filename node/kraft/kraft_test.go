@@ -72,7 +72,7 @@ func summary(s *State) (lines []string) {
 	return lines
 }
 
-func TestEverySnapshotLeadsToKafkasState(t *testing.T) {
+func TestReplayFromEverySnapshotMatchesKafkaState(t *testing.T) {
 	want := []string{
 		"2 _schemas map[cleanup.policy:compact]",
 		"2 orders map[max.message.bytes:2000000]",
@@ -103,7 +103,7 @@ func TestEverySnapshotLeadsToKafkasState(t *testing.T) {
 	}
 }
 
-func TestDamageIsReported(t *testing.T) {
+func TestCorruptionIsReported(t *testing.T) {
 	log := fixture(t, segment)
 	flipped := bytes.Clone(log)
 	flipped[len(log)-5] ^= 1
@@ -122,7 +122,7 @@ func TestDamageIsReported(t *testing.T) {
 	}
 }
 
-func TestOnlyCommittedTransactionsCount(t *testing.T) {
+func TestOnlyCommittedTransactionsAreApplied(t *testing.T) {
 	marker := func(kind byte) []byte { return []byte{1, kind, 0, 0} }
 	set := func(group byte) []byte { return []byte{1, 4, 0, 32, 2, group, 2, 'k', 2, 'v', 0} }
 	s := newState()

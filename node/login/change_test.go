@@ -21,7 +21,7 @@ func (b *broker) set(name, value string) error {
 	return nil
 }
 
-func TestUnusableRunTimeChangesAreRefused(t *testing.T) {
+func TestInvalidDynamicChangesAreRejected(t *testing.T) {
 	b, other := start(t, users), ca.Issue("other")
 	for _, c := range []struct{ name, value, cause string }{
 		{"plain.sasl.jaas.config", plainModule + `user_carol="canary"`, "semicolon"},
@@ -56,7 +56,7 @@ func TestClientCertificatesCannotBeEnabledWithoutATrustStore(t *testing.T) {
 	b.expect("removal of the trust store", r.Err, kerr.InvalidConfig)
 }
 
-func TestConflictOfOtherSettingsKeepsNoRemovedUser(t *testing.T) {
+func TestUserIsRemovedDespiteConflictInOtherSettings(t *testing.T) {
 	b := start(t, users, "log.cleaner.max.compaction.lag.ms=10")
 	b.expect("conflict", b.set("log.cleaner.min.compaction.lag.ms", "20"), nil)
 	b.logged("a dynamic setting conflicts")

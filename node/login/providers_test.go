@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/security/certs/certstest"
 )
 
-func TestProvidersResolveFilesButNeverRequests(t *testing.T) {
+func TestConfigProvidersResolveOnlyStaticSettings(t *testing.T) {
 	file := certstest.File(t, "password=canary\npartitions=7\n")
 	secret := "${file:" + file + ":password}"
 	b := start(t, "config.providers=file",

@@ -56,7 +56,7 @@ func (b *broker) revoke(q private.RevokeRequest, opts ...kgo.Opt) error {
 }
 
 // A deletion or revocation ends every kind of login and its tokens; older bearer tokens stay out.
-func TestRevocationEndsEveryKindOfLogin(t *testing.T) {
+func TestRevocationEndsSessionsOfEveryMechanism(t *testing.T) {
 	for name, end := range map[string]func(*broker) error{
 		"revoke": func(b *broker) error { return b.revoke(private.RevokeRequest{Principal: "User:alice"}) },
 		"delete": func(b *broker) error { return b.revoke(private.RevokeRequest{Principal: "User:alice", Delete: true}) },
@@ -114,7 +114,7 @@ func TestRevocationEndsEveryKindOfLogin(t *testing.T) {
 	}
 }
 
-func TestRevocationEndsAParkedFetch(t *testing.T) {
+func TestRevocationEndsWaitingFetch(t *testing.T) {
 	b := start(t, allAuthSettings...)
 	certstest.Must(kadm.NewClient(b.client("PLAINTEXT")).CreateTopic(t.Context(), 1, 1, nil, "t"))
 	p := b.authenticated(alice)
@@ -129,7 +129,7 @@ func TestRevocationEndsAParkedFetch(t *testing.T) {
 	}
 }
 
-func TestAdministratorEndsAnyTokenAndGetsNoneForADeletedUser(t *testing.T) {
+func TestAdminCanExpireAnyTokenButNotCreateOneForDeletedUser(t *testing.T) {
 	b := start(t, append([]string{
 		"authorizer.class.name=karst", "super.users=User:ANONYMOUS", "karst.admin.user=root", "karst.admin.password=canary",
 	}, allAuthSettings...)...)
@@ -163,7 +163,7 @@ func TestAdministratorEndsAnyTokenAndGetsNoneForADeletedUser(t *testing.T) {
 	b.expect("a token for a deleted user", err, kerr.DelegationTokenAuthorizationFailed)
 }
 
-func TestRevokedCertificateLosesItsConnections(t *testing.T) {
+func TestRevokingCertificateClosesItsConnections(t *testing.T) {
 	testkit.Slow(t)
 	ann, bob, old := ca.Issue("ann"), ca.Issue("bob"), ca.Issue("old")
 	file := certstest.File(t, ca.CRL(time.Now(), old))

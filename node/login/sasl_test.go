@@ -33,7 +33,7 @@ const oauthPackage = "org.apache.kafka.common.security.oauthbearer."
 
 var errAuthFailed = kerr.SaslAuthenticationFailed
 
-func TestNothingIsAnsweredBeforeTheLogin(t *testing.T) {
+func TestNoRequestIsServedBeforeAuthentication(t *testing.T) {
 	b := start(t, users, "sasl.server.max.receive.size=1000")
 	list := certstest.Must((&kmsg.ApiVersionsRequest{}).RequestWith(t.Context(), b.dial("SASL_PLAINTEXT")))
 	if len(list.ApiKeys) < 50 {
@@ -58,7 +58,7 @@ func TestNothingIsAnsweredBeforeTheLogin(t *testing.T) {
 	b.expect("large message", b.dial("SASL_SSL").saslAuth(password("alice", strings.Repeat("x", 1000))), errClosed)
 }
 
-func TestPlainLogin(t *testing.T) {
+func TestSASLPlainAuthentication(t *testing.T) {
 	b := start(t, users, "connection.failed.authentication.delay.ms=150")
 	p := b.dial("SASL_SSL")
 	b.expect("escapes", p.saslAuth(password("bob", `b;ob "q" x`)), nil)
@@ -88,7 +88,7 @@ func TestPlainLogin(t *testing.T) {
 	}
 }
 
-func TestStoredUsersAndTheirTokens(t *testing.T) {
+func TestSCRAMUsersAndDelegationTokens(t *testing.T) {
 	b := start(t, "delegation.token.secret.key=canary")
 	adm := kadm.NewClient(b.client("PLAINTEXT"))
 	user := kadm.UpsertSCRAM{User: "alice", Password: "canary", Mechanism: kadm.ScramSha512, Iterations: 4096}
@@ -141,7 +141,7 @@ func TestJAASFile(t *testing.T) {
 	b.expect("hidden section", b.dial("SASL_SSL").saslAuth(alice), errAuthFailed)
 }
 
-func TestAMissingJAASFileIsAnErrorOnlyIfItIsNeeded(t *testing.T) {
+func TestMissingJAASFileIsAnErrorOnlyIfNeeded(t *testing.T) {
 	const first = "karst.admin.user=admin karst.admin.password=secret "
 	for sets, needed := range map[string]bool{
 		"":                                      true,
@@ -216,7 +216,7 @@ func keySet(p *certstest.Pair, id string) string {
 }
 
 // A token needs an asymmetric signature, the issuer and the audience.
-func TestSignedTokens(t *testing.T) {
+func TestSignedOAuthTokenValidation(t *testing.T) {
 	file := certstest.File(t, keySet(ca, "k1"))
 	b := start(t, "sasl.enabled.mechanisms=OAUTHBEARER", "sasl.oauthbearer.jwks.endpoint.url=file://"+file,
 		"sasl.oauthbearer.expected.issuer=idp", "sasl.oauthbearer.expected.audience=kafka,karst", "sasl.oauthbearer.sub.claim.name=name",
@@ -275,7 +275,7 @@ func TestKeySetOverHTTPS(t *testing.T) {
 	b.expect("while the issuer fails", b.dial("SASL_SSL").saslAuth(signed(jose.ES256, ca.Key, "k1", claims{"iss": nil, "aud": nil})), nil)
 }
 
-func TestUnsecuredTokensByHandlerClass(t *testing.T) {
+func TestHandlerClassEnablesUnsignedTokens(t *testing.T) {
 	b := start(t, "sasl.enabled.mechanisms=OAUTHBEARER",
 		"sasl.server.callback.handler.class="+oauthPackage+"internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler",
 		"sasl.jaas.config="+oauthPackage+`OAuthBearerLoginModule required unsecuredValidatorRequiredScope="READ";`)
@@ -292,7 +292,7 @@ func TestUnsecuredTokensByHandlerClass(t *testing.T) {
 	b.expect("request after the challenge", p.metadata(), errClosed)
 }
 
-func TestUnservableSettingsAreRefused(t *testing.T) {
+func TestUnsupportedSettingsAreRejected(t *testing.T) {
 	const bearer = "sasl.enabled.mechanisms=OAUTHBEARER|sasl.oauthbearer.jwks.endpoint.url="
 	for _, c := range [][2]string{
 		{"sasl.enabled.mechanisms=GSSAPI,PLAIN", "use SCRAM-SHA-512 for passwords or OAUTHBEARER"},
@@ -329,7 +329,7 @@ func TestUnservableSettingsAreRefused(t *testing.T) {
 	}
 }
 
-func TestUnusableRunTimeSettingsStopTheStart(t *testing.T) {
+func TestInvalidDynamicSettingsFailStartup(t *testing.T) {
 	const listener = "listeners=SASL_PLAINTEXT://127.0.0.1:0"
 	static, changed := certstest.Must(load(listener, users)).Broker, certstest.Must(load(listener)).Broker
 	changed.Security["SASL_PLAINTEXT"].SASL.Mechanisms[0].JAAS = "broken"

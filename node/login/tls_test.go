@@ -29,7 +29,7 @@ func (b *broker) serves(listener string, want *certstest.Pair, edits ...func(*tl
 	}
 }
 
-func TestRecordsOfEverySizeCrossTLS(t *testing.T) {
+func TestRecordsOfEverySizeRoundTripOverTLS(t *testing.T) {
 	b := start(t, users)
 	cl := b.client("SASL_SSL", kgo.DialTLSConfig(&tls.Config{RootCAs: ca.Pool()}), kgo.SASL(alice), kgo.AllowAutoTopicCreation())
 	var sent [][]byte
@@ -72,13 +72,13 @@ func TestClientCertificates(t *testing.T) {
 	b.logged(`"allowed":true,"principal":"User:alice"`)
 }
 
-func TestGeneralClientAuthLeavesSASLListenersAlone(t *testing.T) {
+func TestBrokerWideClientAuthDoesNotAffectSASLListeners(t *testing.T) {
 	b := start(t, users, "ssl.client.auth=required")
 	b.expect("SSL", b.dial("SSL").metadata(), errClosed)
 	b.expect("SASL_SSL", b.dial("SASL_SSL").saslAuth(alice), nil)
 }
 
-func TestWrongProtocolIsNamed(t *testing.T) {
+func TestSecurityProtocolMismatchIsReported(t *testing.T) {
 	b := start(t)
 	b.expect("plain text", b.dialTCP("SSL").metadata(), errClosed)
 	b.logged("plaintext connection to a TLS listener")
@@ -99,7 +99,7 @@ func (c trickle) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-func TestSlowHandshakesDelayNobody(t *testing.T) {
+func TestSlowHandshakesDoNotDelayOtherClients(t *testing.T) {
 	b := start(t)
 	for range 20 * runtime.GOMAXPROCS(0) { // if each kept a slot until its timeout, patience would run out
 		certstest.Must(b.dialTCP("SSL").Write([]byte{0x16, 3, 1}))
@@ -113,7 +113,7 @@ func TestSlowHandshakesDelayNobody(t *testing.T) {
 	}
 }
 
-func TestRenewalKeepsConnections(t *testing.T) {
+func TestCertificateRotationKeepsConnections(t *testing.T) {
 	testkit.Slow(t)
 	store, trust := certstest.File(t, server.KeyPEM+server.CertPEM), certstest.File(t, ca.CertPEM)
 	b := start(t, "listener.name.ssl.ssl.keystore.location="+store, "listener.name.ssl.ssl.truststore.location="+trust,
@@ -174,7 +174,7 @@ func TestConnectionLimitOfOneListener(t *testing.T) {
 	b.expect("other listener", b.dial("PLAINTEXT").metadata(), nil)
 }
 
-func TestOpenPublicListenersAreNamed(t *testing.T) {
+func TestUnauthenticatedPublicListenerLogsWarning(t *testing.T) {
 	b := start(t, "listeners=PLAINTEXT://127.0.0.1:0,SSL://0.0.0.0:0,SASL_SSL://0.0.0.0:0", "ssl.client.auth=requested")
 	b.logged("without authentication.*listener=SSL ")
 	if n := strings.Count(b.output(), "without authentication"); n != 1 {
@@ -182,7 +182,7 @@ func TestOpenPublicListenersAreNamed(t *testing.T) {
 	}
 }
 
-func TestAPKCS12TrustStoreDoesNotTrustTheIssuerOfItsKey(t *testing.T) {
+func TestPKCS12TrustStoreDoesNotTrustIssuerOfItsKey(t *testing.T) {
 	own, other := ca.Issue("own"), ca.Issue("other")
 	store := certstest.Must(pkcs12.Modern.Encode(own.Key, own.Cert, []*x509.Certificate{ca.Cert}, "canary"))
 	b := start(t, "ssl.truststore.certificates=", "ssl.truststore.location="+certstest.File(t, string(store)),

@@ -53,13 +53,13 @@ func TestTokenCannotTakeAnotherUsersName(t *testing.T) {
 	b.until("the login ends, since its name has a password", func() bool { return early.metadata() != nil })
 }
 
-func TestProgramKeepsItsNameWhenItMovesToOAuth(t *testing.T) {
+func TestClientKeepsPrincipalWhenMigratingToOAuth(t *testing.T) {
 	b := startWithIssuer(t, "listener.name.sasl_ssl.plain."+users)
 	b.expect("a request", b.authenticated(issued(claims{"sub": "alice"})).metadata(), nil)
 	b.logged("also used by a user with a password.*principal=User:alice")
 }
 
-func TestGroupsFollowTheToken(t *testing.T) {
+func TestGroupPrincipalsComeFromOAuthToken(t *testing.T) {
 	b := startWithIssuer(t, "karst.sasl.oauthbearer.groups.claim.name=groups", "authorizer.class.name=karst",
 		"super.users=User:ANONYMOUS", "delegation.token.secret.key=canary", "listener.name.sasl_plaintext.plain."+users,
 		"offsets.topic.num.partitions=1", "group.consumer.assignment.interval.ms=0")

@@ -84,7 +84,7 @@ func (f lockedLogs) Lock(name string) (io.Closer, error) {
 	return f.FS.Lock(name)
 }
 
-func TestInterruptedImportGoesOnUnlessKafkaRanMeanwhile(t *testing.T) {
+func TestInterruptedImportResumesUnlessKafkaRanMeanwhile(t *testing.T) {
 	for _, kafkaRan := range []bool{false, true} {
 		k, data := newKafka(t), t.TempDir()
 		k.topic("t")

@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/node/migrate"
 )
 
-func TestImportRefusesMissingPartitions(t *testing.T) {
+func TestImportRejectsMissingPartitions(t *testing.T) {
 	k, data := newKafka(t), t.TempDir()
 	k.topic("r1", []int32{1}, []int32{2}, []int32{1, 2}, []int32{3})
 	k.topic("elsewhere", []int32{2})
@@ -34,7 +34,7 @@ func TestImportRefusesMissingPartitions(t *testing.T) {
 	b.expect("r1", "here")
 }
 
-func TestPlanSaysWhatIsLostOrLeftOut(t *testing.T) {
+func TestPlanReportsLossesAndOmissions(t *testing.T) {
 	const rejected, fine = "cannot import without losing", "refusal: <nil>"
 	shutdown, unfence := record(17, int32(1), int64(0), oneTag(1, int8(1))), record(17, int32(1), int64(0), oneTag(0, int8(-1)))
 	for name, c := range map[string]struct {
@@ -96,7 +96,7 @@ func TestPlanSaysWhatIsLostOrLeftOut(t *testing.T) {
 	}
 }
 
-func TestPlanWarnsOfDataInTheLogDirectory(t *testing.T) {
+func TestPlanWarnsIfDataDirIsInsideLogDir(t *testing.T) {
 	k := newKafka(t)
 	k.topic("t")
 	requireContains(t, k.dryRunOutput("karst.data="+filepath.Join(k.dir, ".karst")), "Kafka cannot start while")

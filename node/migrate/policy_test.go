@@ -20,7 +20,7 @@ const (
 	keepsAll = "delete -1 -1"
 )
 
-func TestPolicyIsKafkasOrKeepsEverything(t *testing.T) {
+func TestCleanupPolicyMatchesKafkaOrRetainsEverything(t *testing.T) {
 	testkit.Slow(t)
 	own := func(s ...string) func(*kafka) { return func(k *kafka) { k.set(ofTopic, "t", s...) } }
 	for name, c := range map[string]struct {
@@ -84,7 +84,7 @@ func TestPolicyIsKafkasOrKeepsEverything(t *testing.T) {
 	}
 }
 
-func TestRetentionSparesUnknownPoliciesUntilTheyAreSet(t *testing.T) {
+func TestRetentionSkipsTopicsWithUnknownPolicyUntilItIsSet(t *testing.T) {
 	k, data := newKafka(t), t.TempDir()
 	for _, topic := range []string{"forever", "short"} {
 		k.topic(topic)
@@ -110,7 +110,7 @@ func TestRetentionSparesUnknownPoliciesUntilTheyAreSet(t *testing.T) {
 	requireContains(t, b.unknown(), "[]")
 }
 
-func TestRunTimeDefaultsAreImportedOrNamed(t *testing.T) {
+func TestDynamicDefaultsAreImportedOrReported(t *testing.T) {
 	k := newKafka(t)
 	k.topic("t")
 	k.set(ofBroker, "", "message.max.bytes=5000000", "min.insync.replicas=2", "leader.replication.throttled.rate=5")
@@ -122,7 +122,7 @@ func TestRunTimeDefaultsAreImportedOrNamed(t *testing.T) {
 }
 
 // The earlier release left no state and no mark, and gave the topics no settings.
-func TestStartNamesTopicsThatAnEarlierReleaseImported(t *testing.T) {
+func TestStartupReportsTopicsImportedByEarlierRelease(t *testing.T) {
 	k, data := newKafka(t), t.TempDir()
 	k.topic("old")
 	k.zooKeeper()
@@ -144,7 +144,7 @@ func TestStartNamesTopicsThatAnEarlierReleaseImported(t *testing.T) {
 	requireContains(t, b.unknown(), "[]")
 }
 
-func TestImportKeepsWhatKafkaHadKept(t *testing.T) {
+func TestImportKeepsRecordsThatKafkaRetained(t *testing.T) {
 	const week, held = "log.retention.hours=168", "immediately delete 3 records of topic t "
 	written := time.Now().AddDate(-1, 0, 0)
 	// stoppedAfter makes a log of two segments, with two records and one.

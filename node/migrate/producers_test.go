@@ -24,7 +24,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-func TestNewProducersAreNotTakenForKafkas(t *testing.T) {
+func TestNewProducerIDsDoNotCollideWithImportedOnes(t *testing.T) {
 	for name, c := range map[string]struct {
 		kafka func(*kafka)
 		known int64
@@ -52,7 +52,7 @@ func TestNewProducersAreNotTakenForKafkas(t *testing.T) {
 }
 
 // The logs of a cluster that was never imported are newer than its metadata.
-func TestStartSkipsProducerIDsThatItsLogsRemember(t *testing.T) {
+func TestStartupSkipsProducerIDsFoundInLogs(t *testing.T) {
 	k, data, backup := newKafka(t), t.TempDir(), filepath.Join(t.TempDir(), "backup")
 	b := k.start(data, "karst.import=false")
 	_, err := b.adm.CreateTopic(b.within(), 1, 1, nil, "t")

@@ -3,7 +3,7 @@ package migrate_test
 import "testing"
 
 // These settings need a cluster level, which a new cluster does not have yet when it imports.
-func TestImportKeepsConfluentsValidation(t *testing.T) {
+func TestImportKeepsConfluentSchemaValidationSettings(t *testing.T) {
 	k := newKafka(t)
 	k.topic("t")
 	k.set(ofTopic, "t", "confluent.value.schema.validation=true")

@@ -9,7 +9,7 @@ import (
 )
 
 // Whatever prefix of the commands a crash leaves, the rest leads to Kafka's state.
-func TestEveryTransactionStateIsReachedStepByStep(t *testing.T) {
+func TestTxnImportReachesEveryStateAfterInterruption(t *testing.T) {
 	for state := metadata.TxnEmpty; state <= metadata.TxnCompleteAbort; state++ {
 		want := kafkaTxn{
 			ID: "a", ProducerID: 7, Epoch: 3, LastEpoch: 2, NextProducerID: -1, TimeoutMillis: 1000, State: state, recordEpoch: 3,

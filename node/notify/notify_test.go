@@ -42,7 +42,7 @@ var diskWarning = health.Result{
 	Began: time.Unix(1, 0), Findings: []health.Finding{{ID: "disk-filling", Severity: health.Warning}},
 }
 
-func TestErrorsSayWhyButNotWhere(t *testing.T) {
+func TestWebhookErrorsGiveReasonButHideURL(t *testing.T) {
 	elsewhere := receiver(t, func(http.ResponseWriter, *http.Request) { t.Error("a redirect was followed") })
 	untrusted := httptest.NewTLSServer(http.NotFoundHandler())
 	defer untrusted.Close()
@@ -60,7 +60,7 @@ func TestErrorsSayWhyButNotWhere(t *testing.T) {
 	}
 }
 
-func TestAReceiverThatKnowsOnlyTextGetsIt(t *testing.T) {
+func TestWebhookThatRejectsExtraFieldsGetsTextOnly(t *testing.T) {
 	texts := make(chan string, 2)
 	s := newStandalone(vfs.NewMem(1), config.Notify{URL: receiver(t, func(w http.ResponseWriter, r *http.Request) {
 		var m struct{ Text string }
@@ -80,7 +80,7 @@ func TestAReceiverThatKnowsOnlyTextGetsIt(t *testing.T) {
 	testkit.Eventually(t, "the finding", func() bool { return len(texts) > 0 })
 }
 
-func TestAStopAbandonsAHangingReceiverAndKeepsTheMessage(t *testing.T) {
+func TestShutdownAbandonsHangingWebhookAndKeepsMessage(t *testing.T) {
 	ids, disk := make(chan string, 2), vfs.NewMem(1)
 	c := config.Notify{URL: receiver(t, func(_ http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
@@ -101,7 +101,7 @@ func TestAStopAbandonsAHangingReceiverAndKeepsTheMessage(t *testing.T) {
 	}
 }
 
-func TestOnlyAControllersSuccessfulExaminationIsASignOfLife(t *testing.T) {
+func TestHeartbeatRequiresSuccessfulCheckOnController(t *testing.T) {
 	s := newStandalone(vfs.NewMem(1), config.Notify{})
 	s.Observe(health.Result{Err: errors.New("timed out")})
 	s.Observe(health.Result{Began: diskWarning.Began, Controller: -1})

@@ -110,7 +110,7 @@ func checkAddresses(t *testing.T, cases []addressCase) {
 	}
 }
 
-func TestANameThatIsLoopbackHereListensWhereOthersReachIt(t *testing.T) {
+func TestHostNameThatResolvesToLoopbackAlsoBindsReachableAddress(t *testing.T) {
 	const debian = "listeners=debian:9092 karst.http.addr=debian:9644 "
 	const narrow, route = "debian:9092 debian:9644 debian:9093", "192.0.2.1:9092 192.0.2.1:9644 192.0.2.1:9093"
 	const loopback, joins = "127.0.0.1 127.0.1.1", debian + "karst.join=debian:7946,k2:7946"
@@ -184,7 +184,7 @@ func TestLoopbackCannotJoinOtherMachines(t *testing.T) {
 	}
 }
 
-func TestTheClusterPortAdvertisesWhatWasGiven(t *testing.T) {
+func TestClusterPortAdvertisesConfiguredHost(t *testing.T) {
 	const k1, everywhere = "listeners=k1:9092 karst.join=k2:7946", "listeners=0.0.0.0:9092 karst.join=k2:7946"
 	checkAddresses(t, []addressCase{
 		{name: "name", file: k1, advertised: "k1"},
@@ -206,7 +206,7 @@ func TestTheClusterPortAdvertisesWhatWasGiven(t *testing.T) {
 	})
 }
 
-func TestAnUpgradeKeepsAnAddressThatWorks(t *testing.T) {
+func TestUpgradeKeepsWorkingAdvertisedAddress(t *testing.T) {
 	const named = "listeners=k1:9092 karst.join=k1:7946,k2:7946"
 	const unnamed = "listeners=k1:9092 karst.join=192.0.2.2:7946"
 	checkAddresses(t, []addressCase{
@@ -220,7 +220,7 @@ func TestAnUpgradeKeepsAnAddressThatWorks(t *testing.T) {
 }
 
 // A broker that others could not reach or would refuse founds no cluster.
-func TestACertificateMustCoverTheAdvertisedHost(t *testing.T) {
+func TestCertificateMustCoverAdvertisedHost(t *testing.T) {
 	const k1, wrong = "listeners=k1:9092 karst.join=k2:7946", "valid for k2, but other brokers connect to this broker as k1"
 	checkAddresses(t, []addressCase{
 		{name: "founds", file: k1 + " karst.bootstrap.expect=3", covers: "k2", wantErr: wrong},

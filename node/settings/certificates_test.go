@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/security/certs/certstest"
 )
 
-func TestAProblemWithAStoreNamesItsSetting(t *testing.T) {
+func TestKeyStoreErrorNamesItsSetting(t *testing.T) {
 	pair := certstest.NewCA("ca").Issue("broker")
 	good, bad := certstest.File(t, pair.KeyPEM+pair.CertPEM), certstest.File(t, "text")
 	const withKey = "../../security/certs/testdata/java/chain.p12"

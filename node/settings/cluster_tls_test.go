@@ -7,7 +7,7 @@ import (
 )
 
 // A plain cluster port does not bypass the login unless a setting accepts that.
-func TestLoginNeedsTLSOnTheClusterPort(t *testing.T) {
+func TestClientAuthenticationRequiresTLSOnClusterPort(t *testing.T) {
 	const (
 		sasl  = "listeners=SASL_PLAINTEXT://:9092 "
 		kafka = "listeners=SASL_PLAINTEXT://:9092,C://:9093 controller.listener.names=C node.id=1 controller.quorum.voters=1@k1:9093"

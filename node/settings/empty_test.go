@@ -21,7 +21,7 @@ func emptyFrom(name string) map[string]loadCase {
 	}
 }
 
-func TestAnEmptyValueTurnsNoProtectionOffInSilence(t *testing.T) {
+func TestEmptyValueDoesNotSilentlyDisableProtection(t *testing.T) {
 	const (
 		store    = "karst.store=s3://acme"
 		cluster  = "karst.bootstrap=true"
@@ -91,7 +91,7 @@ func TestAnEmptyValueTurnsNoProtectionOffInSilence(t *testing.T) {
 	}
 }
 
-func TestSlipsInAnySettingAreNamed(t *testing.T) {
+func TestSyntaxMistakesInSettingsAreReported(t *testing.T) {
 	const commented = "karst.store=s3://acme\nkarst.store.region=eu # Frankfurt"
 	const admin = "karst.admin.user=a\nkarst.admin.password="
 	runCases(t, []loadCase{
@@ -114,7 +114,7 @@ func TestSlipsInAnySettingAreNamed(t *testing.T) {
 	}
 }
 
-func TestASecretsFileIsReadAsEditorsSaveIt(t *testing.T) {
+func TestSecretFileIsReadInCommonTextEncodings(t *testing.T) {
 	from := func(variable, content string) (*Loaded, error) {
 		return Load(Options{
 			Environ: []string{variable + "=/f"}, ReadFile: files(map[string]string{"/f": content}), Embedded: true,
@@ -133,7 +133,7 @@ func TestASecretsFileIsReadAsEditorsSaveIt(t *testing.T) {
 	}
 }
 
-func TestAnEmptyValueThatTurnsNothingOff(t *testing.T) {
+func TestHarmlessEmptyValueIsAccepted(t *testing.T) {
 	key := "karst.store.key=" + strings.Repeat("01", 32)
 	runCases(t, []loadCase{
 		{name: "no store", file: "karst.store.key="},
@@ -142,7 +142,7 @@ func TestAnEmptyValueThatTurnsNothingOff(t *testing.T) {
 	})
 }
 
-func TestAnEmptySecretIsNotShownAsHidden(t *testing.T) {
+func TestEmptySecretIsNotShownAsHidden(t *testing.T) {
 	for source, c := range emptyFrom("karst.store.key") {
 		l, err := Load(c.options(t))
 		if err != nil {

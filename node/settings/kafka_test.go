@@ -144,7 +144,7 @@ func TestGossipAdvertisesTheNetworkOfTheClusterPort(t *testing.T) {
 	}
 }
 
-func TestImageDefaultsAreTheWeakest(t *testing.T) {
+func TestImageDefaultsHaveLowestPrecedence(t *testing.T) {
 	const plain, compat = "KARST_IMAGE=plain ", "KARST_IMAGE=compat "
 	runCases(t, []loadCase{
 		{name: "nothing set", env: plain, want: `karst.data=/data log.dirs=/data/log karst.http.addr=0.0.0.0:9644
@@ -205,7 +205,7 @@ func TestImageKeepsMetadataOnTheVolumeOfTheLogs(t *testing.T) {
 	}
 }
 
-func TestKafkasQuorumBecomesTheJoinList(t *testing.T) {
+func TestKafkaQuorumVotersBecomeJoinList(t *testing.T) {
 	const (
 		base   = "karst.data=/d\nnode.id=1\nprocess.roles=broker,controller\ncontroller.listener.names=C\nlisteners=PLAINTEXT://:9092,C://:9093\n"
 		three  = base + "controller.quorum.voters=1@k1:9093,2@k2:9093,3@k3:9093\n"
@@ -249,7 +249,7 @@ func TestKafkasQuorumBecomesTheJoinList(t *testing.T) {
 }
 
 // Each file stops a new broker. A broker that has data starts with the same text as a warning.
-func TestSettingsThatMisplaceClientsOrDataAreRefused(t *testing.T) {
+func TestSettingsThatMisdirectClientsOrDataAreRejected(t *testing.T) {
 	for file, want := range map[string]string{
 		"port=6667\nhost.name=h\nadvertised.host.name=a":         "set listeners=PLAINTEXT://h:6667 and advertised.listeners=PLAINTEXT://a:6667",
 		"listeners=:7000\nadvertised.host.name=a":                "set advertised.listeners=PLAINTEXT://a:7000",
@@ -280,7 +280,7 @@ func TestSettingsThatMisplaceClientsOrDataAreRefused(t *testing.T) {
 	}
 }
 
-func TestOldFilesAreUnderstood(t *testing.T) {
+func TestOldKafkaConfigFilesAreAccepted(t *testing.T) {
 	const clean = "log.dirs=/a\r\nbroker.rack=Zürich\r\n"
 	var wide []byte
 	for _, u := range utf16.Encode([]rune("\ufeff" + clean)) {
@@ -308,7 +308,7 @@ func TestOldFilesAreUnderstood(t *testing.T) {
 	}
 }
 
-func TestAllProblemsComeInOneRound(t *testing.T) {
+func TestAllErrorsAreReportedTogether(t *testing.T) {
 	runCases(t, []loadCase{{
 		file: "num.partitions=3 # per topic\nlisteners=A://:1,B://:2\nlistener.security.protocol.map=A:SSL,B:SASL_SSL\n" +
 			"config.providers=x\nlistener.name.a-1.ssl.keystore.key=${x:y}\nnode.id=1\nbroker.id=2\nlog.dirs=~\ndelete.topic.enble=true",

@@ -63,7 +63,7 @@ func TestPrecedenceOfSources(t *testing.T) {
 	check("", "")
 }
 
-func TestAStrongerSourceWinsOverOtherNamesForTheSame(t *testing.T) {
+func TestHigherPrecedenceSourceOverridesSynonyms(t *testing.T) {
 	l := load(t, Options{
 		Flags:    map[string]string{"node.id": "2"},
 		Environ:  []string{"KARST_LOG_RETENTION_HOURS=24", "KAFKA_LOG_DIRS=/b"},
@@ -80,7 +80,7 @@ func TestAStrongerSourceWinsOverOtherNamesForTheSame(t *testing.T) {
 	}
 }
 
-func TestEnvironmentOfKafkasImages(t *testing.T) {
+func TestKafkaImageEnvironmentIsTranslated(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		environ  []string
@@ -189,7 +189,7 @@ func TestSpellingOfVariables(t *testing.T) {
 	}
 }
 
-func TestUnknownNames(t *testing.T) {
+func TestUnknownSettingNamesAreReported(t *testing.T) {
 	o := Options{
 		Environ: []string{
 			"KARST_NUM_PARTITION=3", "KARST_CLUSTER_FLAG=x", "KAFKA_HEAP_OPTS=1", "KAFKA_NONSENSE=2",
@@ -225,7 +225,7 @@ func TestUnknownNames(t *testing.T) {
 	}
 }
 
-func TestUnknownKafkaVariablesAreNamed(t *testing.T) {
+func TestUnknownKafkaVariablesAreReported(t *testing.T) {
 	const unknown = "no such option, ignored"
 	for variable, want := range map[string]string{
 		"KAFKA_LOG_RETENTION_HOUR=-1":   unknown + "; did you mean KAFKA_LOG_RETENTION_HOURS?",
@@ -310,7 +310,7 @@ func TestLoadConfigErrors(t *testing.T) {
 }
 
 // What is printed is a file that means the same, without the secrets.
-func TestPrintIsReadBack(t *testing.T) {
+func TestPrintedConfigRoundTrips(t *testing.T) {
 	l := load(t, Options{
 		Flags: map[string]string{"listeners": "127.0.0.1:0", "karst.data": `C:\karst data`},
 		Sets: []string{
@@ -357,7 +357,7 @@ func TestClusterID(t *testing.T) {
 }
 
 // A server.properties as Kafka 4 ships it (names and values; KRaft, one node) starts a broker.
-func TestKafkasOwnFileIsEnough(t *testing.T) {
+func TestKafkaDefaultServerPropertiesLoads(t *testing.T) {
 	b, err := os.ReadFile("testdata/server.properties")
 	if err != nil {
 		t.Fatal(err)

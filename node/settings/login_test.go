@@ -18,7 +18,7 @@ func TestClientCertificatesRequireATrustStore(t *testing.T) {
 	})
 }
 
-func TestSecurityVariablesOfTheImages(t *testing.T) {
+func TestKafkaImageSecurityVariablesAreTranslated(t *testing.T) {
 	const secure = "KAFKA_LISTENERS=SASL_SSL://:9092 KAFKA_SSL_KEYSTORE_LOCATION=/k "
 	const bitnami = "KARST_IMAGE=compat KAFKA_CFG_LISTENERS=CLIENT://:9092 KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=CLIENT:SSL "
 	runCases(t, []loadCase{

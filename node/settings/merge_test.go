@@ -48,7 +48,7 @@ func TestJAASVariableOverSeveralLines(t *testing.T) {
 	}
 }
 
-func TestVariablesThatKafkaIgnoresStopNoStart(t *testing.T) {
+func TestVariablesThatKafkaIgnoresDoNotFailStartup(t *testing.T) {
 	ofImages := []string{"karst.create.topics", "karst.cluster.id"}
 	for _, o := range config.Options(config.ScopeBroker) {
 		name, own := strings.CutPrefix(o.Name, "karst.")

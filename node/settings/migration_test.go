@@ -151,7 +151,7 @@ func TestMigrationChangesNoValue(t *testing.T) {
 	}
 }
 
-func TestMigrationReportsAllChangesAtOnce(t *testing.T) {
+func TestMigrationReportsAllChangesTogether(t *testing.T) {
 	c := loadCase{
 		file: "log.retention.ms=5\nnum.partitions=x", dirs: "/d/raft",
 		env: `KARST_DATA=/d KAFKA_LOG_RETENTION_HOURS=1 KAFKA_SSL_KEY_PASSWORD=a\\b KAFKA_SCRUB_INTERVAL_MS=6M`,

@@ -17,7 +17,7 @@ func withJAAS(t *testing.T, c loadCase, options string) Options {
 	return o
 }
 
-func TestMisreadValuesStopOnlyTheStartThatFounds(t *testing.T) {
+func TestMisreadValuesAreRejectedOnlyForNewCluster(t *testing.T) {
 	for _, v := range []struct{ file, jaas, message, kept string }{
 		{file: "log.retention.ms=6M", message: "use 180d for months or 6m", kept: "log.retention.ms=360000"},
 		{file: "log.retention.hours=120M", message: "is ambiguous", kept: "log.retention.hours=2"},
@@ -53,7 +53,7 @@ func TestMisreadValuesStopOnlyTheStartThatFounds(t *testing.T) {
 	}
 }
 
-func TestJAASValuesThatJavaTakesAsTheyAre(t *testing.T) {
+func TestLiteralJAASValuesAreAccepted(t *testing.T) {
 	for _, options := range []string{
 		`user_a="$a{b}"`, `user_a="a${b"`, `user_a="${{b}}"`, `password="${unused}"`, `user_a=a// user_b="${b}"` + "\n",
 	} {

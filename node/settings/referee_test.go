@@ -36,7 +36,7 @@ func orFail[T any](v T, err error) func(*testing.T) T {
 // Kafka's answers come from the wrapper of its image and from its class KafkaConfig.
 //
 // Kafka's file and variables mean the same here, or the start says what differs.
-func TestConfigurationsMeanWhatTheyMeanToKafka(t *testing.T) {
+func TestConfigurationsAreInterpretedAsInKafka(t *testing.T) {
 	page := string(orFail(os.ReadFile("../../docs/compatibility.md"))(t))
 	counts := map[string]int{}
 	for _, c := range kafkaResults(t) {

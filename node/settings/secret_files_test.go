@@ -23,7 +23,7 @@ func TestFilesWithSecretsAreListed(t *testing.T) {
 	}
 }
 
-func TestVariablesOfTheUnitAreListedIfTheyHoldASecret(t *testing.T) {
+func TestSystemdEnvironmentFileIsListedIfItHoldsSecret(t *testing.T) {
 	for variable, want := range map[string]bool{
 		"AWS_SECRET_ACCESS_KEY=abc": true, "KARST_NOTIFY_URL=https://chat.invalid/abc": true,
 		"AWS_REGION=abc": false, "KARST_STORE_KEY=/etc/karst/store.key": false,

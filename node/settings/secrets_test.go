@@ -61,7 +61,7 @@ broker.rack=${env:MY_RACK}
 	}
 }
 
-func TestUnresolvedAndInvalidReferencesStopTheStart(t *testing.T) {
+func TestUnresolvedAndInvalidProviderReferencesFailStartup(t *testing.T) {
 	for text, want := range map[string]string{
 		withProviders + "ssl.key.password=${env:OTHER}":       "does not match the pattern in config.providers.env.param.allowlist.pattern",
 		withProviders + "ssl.key.password=${file:/run/all:x}": "property was not found",
@@ -77,7 +77,7 @@ func TestUnresolvedAndInvalidReferencesStopTheStart(t *testing.T) {
 	}
 }
 
-func TestNoSlipPrintsASecret(t *testing.T) {
+func TestConfigMistakesNeverPrintSecrets(t *testing.T) {
 	const jaas = "listener.name.a.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required"
 	const body = "MIGHAgEAMBMGByqGSM49Canary\nCanary+q/3Canary\ncanary==\n"
 	for _, text := range []string{

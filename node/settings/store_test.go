@@ -14,7 +14,7 @@ rsm.config.storage.aws.access.key.id=AKIDHIDDEN
 rsm.config.storage.aws.secret.access.key=hunter2
 `
 
-func TestAnUpgradeDoesNotStartToUseThePluginsBucket(t *testing.T) {
+func TestUpgradeDoesNotStartUsingTieringPluginBucket(t *testing.T) {
 	const data, derived = "KARST_DATA=/d", "s3://acme/kafka/ eu-west-1 hunter2 /d/store-from-rsm-config true 0"
 	for name, c := range map[string]struct {
 		loadCase
@@ -44,7 +44,7 @@ func TestAnUpgradeDoesNotStartToUseThePluginsBucket(t *testing.T) {
 	}
 }
 
-func TestSettingsThatNeedAStore(t *testing.T) {
+func TestSettingsThatRequireObjectStore(t *testing.T) {
 	const old, store = "KARST_DATA=/d", "karst.store=file:///s\n"
 	runCases(t, []loadCase{
 		{name: "backup", file: "karst.backup=true", wantErr: []string{"set karst.store (--store)"}},
@@ -65,7 +65,7 @@ func TestSettingsThatNeedAStore(t *testing.T) {
 	})
 }
 
-func TestAKeyInTheStoresAddressIsNotShown(t *testing.T) {
+func TestCredentialsInObjectStoreURLAreHidden(t *testing.T) {
 	for _, file := range []string{
 		"karst.store=s3://id:hunter2@acme/k", "karst.store=s3://acme?secret=hunter2 # ours",
 		"karst.store=s3://acme\nkarst.store.endpoint=https://id:hunter2@s3.example.org",
@@ -77,7 +77,7 @@ func TestAKeyInTheStoresAddressIsNotShown(t *testing.T) {
 	}
 }
 
-func TestTheFileOfTheStoresKeyHoldsASecret(t *testing.T) {
+func TestObjectStoreKeyFileIsListedAsSecret(t *testing.T) {
 	for value, want := range map[string]string{"/key": "[/key]", strings.Repeat("01", 32): "[]"} {
 		l, err := Load(loadCase{env: "KARST_STORE_KEY=" + value, dirs: "/key"}.options(t))
 		if err != nil || fmt.Sprint(l.Broker.SecretFiles) != want {

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestDataOutsideAVolumeIsNamed(t *testing.T) {
+func TestDataOutsideVolumeIsReported(t *testing.T) {
 	const image = "KARST_IMAGE=compat "
 	volume := func(root, point, kind string) string {
 		return fmt.Sprintf("36 35 98:0 %s %s rw - %s /dev/vda rw\n", root, point, kind)
@@ -43,7 +43,7 @@ func TestDataOutsideAVolumeIsNamed(t *testing.T) {
 	}
 }
 
-func TestADirectoryBehindALinkIsOnTheLinksTarget(t *testing.T) {
+func TestVolumeCheckFollowsSymlinks(t *testing.T) {
 	target, link := t.TempDir(), t.TempDir()+"/link"
 	if err := os.Symlink(target, link); err != nil {
 		t.Fatal(err)
@@ -53,7 +53,7 @@ func TestADirectoryBehindALinkIsOnTheLinksTarget(t *testing.T) {
 	}
 }
 
-func TestDroppedFilesAndValuesAreNamedAndDoNotCount(t *testing.T) {
+func TestIgnoredFilesAndValuesAreReportedAndNotApplied(t *testing.T) {
 	const unread, empty = "/opt/kafka/config/server.properties", "/etc/kafka/server.properties"
 	o := loadCase{env: "KARST_IMAGE=compat", dirs: unread + " " + empty}.options(t)
 	o.File, o.ReadFile = "", files(map[string]string{unread: "log.retention.ms=-1", empty: ""})

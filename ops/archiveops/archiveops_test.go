@@ -34,7 +34,7 @@ func (s fakeBackup) VerifyStep(_ context.Context, q private.VerifyBackupRequest)
 	return v, s.errs[i]
 }
 
-func TestVerifyTakesEveryStep(t *testing.T) {
+func TestVerifyRunsAllStepsAndSumsTheirResults(t *testing.T) {
 	var percents []int64
 	backup := fakeBackup{problems: []string{"first", "", "", "last"}}
 	sum, err := Verify(t.Context(), backup, private.VerifyBackupRequest{}, func(p Progress) {
@@ -60,7 +60,7 @@ func TestThrottledRequestIsRetried(t *testing.T) {
 	}
 }
 
-func TestOnlyDoneIsSuccess(t *testing.T) {
+func TestRestoreSucceedsOnlyInStateDone(t *testing.T) {
 	for _, state := range []string{private.RestoreDone, private.RestoreCancelled, private.RestoreFailed, "NEW"} {
 		if err := restoreOutcome(private.RestoreStatus{State: state}); (err == nil) != (state == private.RestoreDone) {
 			t.Errorf("%s: %v", state, err)
@@ -68,7 +68,7 @@ func TestOnlyDoneIsSuccess(t *testing.T) {
 	}
 }
 
-func TestProgressSaysOnlyWhatItKnows(t *testing.T) {
+func TestProgressTextHandlesUnknownValues(t *testing.T) {
 	for want, p := range map[string]Progress{
 		"copying: 25% of 400 B, time left 3m":      {"copying", 400, 300, time.Minute},
 		"copying: 0% of 400 B, time left unknown":  {"copying", 400, 400, time.Minute},

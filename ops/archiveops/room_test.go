@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestOnlyWhatCannotFitIsRefused(t *testing.T) {
+func TestRestoreIsRejectedOnlyIfItCannotFit(t *testing.T) {
 	spaces := []usableSpace{{1, 500}, {2, 100}, {3, 500}}
 	for _, c := range []struct {
 		bytes    int64

@@ -11,9 +11,9 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// TestDecommissionOutlastsLostAnswers gives no answer to each question once, the last
+// TestDecommissionRetriesAfterLostResponses gives no answer to each question once, the last
 // one after it was carried out.
-func TestDecommissionOutlastsLostAnswers(t *testing.T) {
+func TestDecommissionRetriesAfterLostResponses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		asked, removed := 0, 0
 		ask := func(private.DecommissionRequest) (private.DecommissionProgress, error) {

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/ops/partitionops"
 )
 
-func TestADrainObstacleMentionsAnApplicationTopic(t *testing.T) {
+func TestDrainWarningUsesAnApplicationTopicAsExample(t *testing.T) {
 	lines := drainObstacles([]partitionops.PartitionRow{
 		{Topic: "Orders", Leader: 1, Replicas: []int32{1, 2}, ISR: []int32{1, 2}},
 		{Topic: metadata.OffsetsTopic, Leader: 1, Replicas: []int32{1}, ISR: []int32{1}},

@@ -47,7 +47,7 @@ func commit(t *testing.T, c ops.Client, offset int64) error {
 	return groupops.CommitChanges(t.Context(), c, []groupops.OffsetChange{change})
 }
 
-func TestResetStaysWithinTheLog(t *testing.T) {
+func TestResetClampsOffsetsToTheLog(t *testing.T) {
 	c, whole := cluster(t), map[string][]int32{"t": nil}
 	for _, x := range []struct {
 		reset groupops.Reset
@@ -76,7 +76,7 @@ func TestResetStaysWithinTheLog(t *testing.T) {
 	}
 }
 
-func TestGroupWithMembersKeepsItsOffsets(t *testing.T) {
+func TestResetIsRejectedForAGroupWithMembers(t *testing.T) {
 	c := cluster(t)
 	member, err := c.Derive(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit())
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestAdviceSpreadsNoForgottenLine(t *testing.T) {
+func TestMismatchAdviceNeverSpreadsMinorityBuiltInDefault(t *testing.T) {
 	const builtIn = "7"
 	printed := func(fix string) string {
 		return strings.Trim(regexp.MustCompile(`=\w+.`).FindString(fix), "=`")

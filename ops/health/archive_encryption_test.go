@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestEncryptionIsToldForEachBroker(t *testing.T) {
+func TestEncryptionIsReportedPerBroker(t *testing.T) {
 	a := ArchiveReports{
 		{Broker: 4, Store: "s", Encrypts: new(true)},
 		{Broker: 1, Store: "s", Encrypts: new(true)},
@@ -20,7 +20,7 @@ func TestEncryptionIsToldForEachBroker(t *testing.T) {
 	}
 }
 
-func TestAKeyIsUnneededOnlyIfAllObjectsAreKnown(t *testing.T) {
+func TestEncryptionKeyIsUnneededOnlyIfAllObjectsAreCounted(t *testing.T) {
 	e := &private.EncryptionStatus{Keys: map[string]private.ObjectCount{"new": {Objects: 1}}}
 	a := ArchiveReports{
 		{Broker: 1, Keys: []string{"new", "old"}, Backups: &private.BackupStatus{Encryption: e}},

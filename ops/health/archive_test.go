@@ -90,7 +90,7 @@ var archiveFaults = []faultCase{
 		})},
 }
 
-func TestStoreInGoodOrderHasNoFindings(t *testing.T) {
+func TestHealthyObjectStoreHasNoFindings(t *testing.T) {
 	for name, cause := range map[string]fault{
 		"as it is":           backedUp(func(*private.BackupStatus) {}),
 		"backups are off":    backedUp(func(b *private.BackupStatus) { b.Enabled, b.LastGoodMs = false, 0 }),
@@ -109,7 +109,7 @@ func TestStoreInGoodOrderHasNoFindings(t *testing.T) {
 	}
 }
 
-func TestSumThatLacksALeaderIsUnknown(t *testing.T) {
+func TestUploadTotalIsUnknownUnlessAllLeadersReport(t *testing.T) {
 	const unknown = "local unknown, archived 900 B, to upload unknown; last good backup: "
 	for _, c := range []struct {
 		name  string
@@ -152,7 +152,7 @@ func TestSumThatLacksALeaderIsUnknown(t *testing.T) {
 	}
 }
 
-func TestOnlyARestoreOfTheClusterExplainsMissingBackups(t *testing.T) {
+func TestOnlyClusterRestoreSuppressesBackupFindings(t *testing.T) {
 	for topic, want := range map[string][]string{
 		"":     {"restore-unfinished"},
 		"copy": {"restore-unfinished", "backup-overdue", "backup-failing"},

@@ -27,7 +27,7 @@ var backgroundFaults = []faultCase{
 	{"registry-full", "the largest", false, partFails(failing.RegistrySpace, "", "the largest")},
 }
 
-func TestEveryPartHasItsMeaning(t *testing.T) {
+func TestEveryBackgroundTaskKindHasARule(t *testing.T) {
 	for _, part := range failing.Kinds() {
 		if ruleForTask(part).effect == ruleForTask("").effect {
 			t.Errorf("ruleOf does not know %s", part)

@@ -22,7 +22,7 @@ func handshakeFailsOn2(addr string) fault {
 	}
 }
 
-func TestRefusedHandshakeIsTheCause(t *testing.T) {
+func TestRejectedTLSHandshakeIsReportedAsRootCause(t *testing.T) {
 	s := healthySnapshot()
 	handshakeFailsOn2("stranger:9093")(s)
 	if found := findingTexts(s, ""); len(found) > 0 {

@@ -51,7 +51,7 @@ func TestGrantCommandAllowsOnlyWhatWasDenied(t *testing.T) {
 	}
 }
 
-func TestDenialsOfAllBrokersAreOneFindingWithTheLatestClient(t *testing.T) {
+func TestACLDenialsAreMergedAcrossBrokersAndShowLatestClient(t *testing.T) {
 	older, newer := denied("User:a", acl.Read, acl.Topic, "t"), denied("User:a", acl.Read, acl.Topic, "t")
 	older.AgoMs, newer.AgoMs, newer.Clients[0].ClientID = 9000, 2000, "new"
 	found := denialsOf(newer, older, denied("User:b", acl.Read, acl.Topic, "t"))
@@ -61,7 +61,7 @@ func TestDenialsOfAllBrokersAreOneFindingWithTheLatestClient(t *testing.T) {
 	}
 }
 
-func TestDenialIsHiddenFromReadersWhoMayNotSeeItsResource(t *testing.T) {
+func TestACLDenialIsHiddenFromUsersWhoCannotDescribeItsResource(t *testing.T) {
 	for _, kind := range []acl.ResourceType{acl.Topic, acl.Group, acl.TransactionalID, acl.Cluster} {
 		f := denialsOf(denied("User:a", acl.Describe, kind, "secret"))[0]
 		for _, allowed := range []bool{true, false} {

@@ -54,7 +54,7 @@ func TestAdviceForAFullDiskFreesEnough(t *testing.T) {
 	}
 }
 
-func TestFillingDiskWaitsForRetentionThatIsDue(t *testing.T) {
+func TestDiskAdviceIsToWaitIfRetentionWillFreeEnough(t *testing.T) {
 	due := private.LogSegments{Topic: "a", RetentionBytes: gib, Ends: []int64{1, 2}, Sizes: []int64{10 * gib, 80 * gib}}
 	disk := private.Disk{Paths: []string{"/d"}, Total: 100 * gib, Usable: 9 * gib}
 	s := &Snapshot{Crowded: []LowSpaceDisk{{Broker: 1, Disk: disk, Largest: []private.LogSegments{due}}}}

@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-func TestEventsAreFoldedUnderTheCauseThatTheyName(t *testing.T) {
+func TestMergeEventsGroupsEffectsUnderTheirCause(t *testing.T) {
 	var events []private.Event
 	add := func(second int64, kind private.EventKind, f Finding) {
 		e := private.Event{ID: fmt.Sprint(len(events)), Kind: kind, Time: time.Unix(second, 0)}
@@ -41,7 +41,7 @@ func TestEventsAreFoldedUnderTheCauseThatTheyName(t *testing.T) {
 	}
 }
 
-func TestEventsShowNothingThatTheReaderMayNotDescribe(t *testing.T) {
+func TestRedactEventsHidesUnauthorizedResources(t *testing.T) {
 	viewer := func(op acl.Operation, _ acl.ResourceType, name string) acl.Decision {
 		return acl.Decision{Allowed: op == acl.Describe && name != "secret"}
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/internal/humanize"
 )
 
-func TestEqualFindingsAreFolded(t *testing.T) {
+func TestSimilarFindingsAreMerged(t *testing.T) {
 	var many []string
 	for i := range 500 {
 		many = append(many, fmt.Sprint("t", i))
@@ -53,7 +53,7 @@ func TestEqualFindingsAreFolded(t *testing.T) {
 	}
 }
 
-func TestFindingsWithOtherReasonsOrCommandsStayApart(t *testing.T) {
+func TestFindingsWithDifferentEvidenceOrFixAreNotMerged(t *testing.T) {
 	var found []Finding
 	for i := range 8 {
 		name := fmt.Sprint("n", i)

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestAChosenCheckDoesNotPassForLackOfAnswers(t *testing.T) {
+func TestSelectedCheckDoesNotPassIfBrokersDoNotRespond(t *testing.T) {
 	dead := func(s *Snapshot) { delete(s.Nodes, 2) }
 	for _, c := range []struct {
 		only  []string
@@ -33,7 +33,7 @@ func TestAChosenCheckDoesNotPassForLackOfAnswers(t *testing.T) {
 	}
 }
 
-func TestALostQuorumStandsFirstAndExplainsTheGaps(t *testing.T) {
+func TestQuorumLossIsListedFirstAndExplainsDataGaps(t *testing.T) {
 	s := healthySnapshot()
 	s.Controller, s.Gaps = -1, []DataGap{{What: "running moves"}}
 	delete(s.Nodes, 2)

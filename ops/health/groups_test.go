@@ -58,7 +58,7 @@ func departing(n int, every, last time.Duration, r private.Rebalance) private.Gr
 }
 
 // A group's sentence states only what was observed, and is the same in kctl and the console.
-func TestExplain(t *testing.T) {
+func TestDiagnoseGroup(t *testing.T) {
 	held := func(txn string, d time.Duration) topic {
 		return with(lagging(0, 0), func(t *topic) {
 			t.Held = private.WaitingPartition{Partitions: 1, Offset: 7, SinceMs: ago(d), Txn: txn}
@@ -180,7 +180,7 @@ func TestExplain(t *testing.T) {
 	}
 }
 
-func TestMoreMembersAreAdvisedOnlyIfNoPartitionIsStuck(t *testing.T) {
+func TestAddingConsumersIsAdvisedOnlyIfNoPartitionIsStuck(t *testing.T) {
 	slow := lagging(240, 480)
 	for want, p := range map[string]topic{
 		"add consumers":                      slow,
@@ -197,7 +197,7 @@ func TestMoreMembersAreAdvisedOnlyIfNoPartitionIsStuck(t *testing.T) {
 	}
 }
 
-func TestDeparturesAreEvidenceUnlessNoOffsetCanShowAStall(t *testing.T) {
+func TestRebalanceLoopIsReportedOnlyIfGroupIsStalledOrHasNoOffsets(t *testing.T) {
 	loop := departing(8, 25*time.Second, 0, private.Rebalance{Cause: string(group.CauseLeft), Member: "m"})
 	loop.Activity.BackMs = ago(time.Second)
 	for name, c := range map[string]struct {
@@ -216,7 +216,7 @@ func TestDeparturesAreEvidenceUnlessNoOffsetCanShowAStall(t *testing.T) {
 	}
 }
 
-func TestTwoDeploymentsAreNoSeries(t *testing.T) {
+func TestTwoDeploymentsAreNotARebalanceLoop(t *testing.T) {
 	left := private.Rebalance{Cause: string(group.CauseLeft), Member: "m"}
 	p := departing(3, 10*time.Second, 12*time.Minute, left)
 	p.Rebalances = append(p.Rebalances, departing(3, 10*time.Second, 0, left).Rebalances...)
@@ -235,7 +235,7 @@ func TestGroupArgument(t *testing.T) {
 	}
 }
 
-func TestSentencesNameNothingHidden(t *testing.T) {
+func TestRedactedDiagnosisOmitsUnauthorizedNames(t *testing.T) {
 	p := progressOf(with(lagging(0, 0), func(t *topic) {
 		t.Held = private.WaitingPartition{Partitions: 1, SinceMs: ago(time.Hour), Txn: "secret"}
 	}), topic{Lost: 5})
@@ -250,7 +250,7 @@ func TestSentencesNameNothingHidden(t *testing.T) {
 	}
 }
 
-func TestManyGroupsInTroubleAreSummedUp(t *testing.T) {
+func TestFindingsOfManyLaggingGroupsAreMerged(t *testing.T) {
 	s := healthySnapshot()
 	for i := range 25 {
 		p := progressOf(lagging(240, 480))
@@ -262,7 +262,7 @@ func TestManyGroupsInTroubleAreSummedUp(t *testing.T) {
 	}
 }
 
-func TestOnlyWhatADeadBrokerExplainsStandsBelowIt(t *testing.T) {
+func TestOnlyEffectsOfDeadBrokerAreGroupedUnderIt(t *testing.T) {
 	s := healthySnapshot()
 	delete(s.Nodes, 2)
 	s.Brokers[1].State, s.Live = "fenced", []Listener{s.Live[0], s.Live[2]}
@@ -281,7 +281,7 @@ func TestOnlyWhatADeadBrokerExplainsStandsBelowIt(t *testing.T) {
 	}
 }
 
-func TestLiveReplicaThatCannotLeadFollowsFromTheLostQuorum(t *testing.T) {
+func TestLeaderlessPartitionWithLiveReplicaIsAttributedToQuorumLoss(t *testing.T) {
 	s := healthySnapshot()
 	delete(s.Nodes, 2)
 	delete(s.Nodes, 3)
@@ -304,7 +304,7 @@ func TestOnlyAGroupWithoutLagIsUpToDate(t *testing.T) {
 	}
 }
 
-func TestUsualWaitsAreNoWarning(t *testing.T) {
+func TestTypicalCommitDelayIsNotAWarning(t *testing.T) {
 	const m = time.Minute
 	sink := private.TypicalCommitDelay{WaitMs: (30 * m).Milliseconds(), Rounds: 2}
 	for name, c := range map[string]struct {

@@ -329,7 +329,7 @@ func findingTexts(s *Snapshot, id string) (out []string) {
 	return out
 }
 
-func TestEveryFaultHasItsFinding(t *testing.T) {
+func TestEveryFaultProducesItsFinding(t *testing.T) {
 	if found := findingTexts(healthySnapshot(), ""); len(found) > 0 {
 		t.Errorf("a sound cluster: %q", found)
 	}
@@ -353,7 +353,7 @@ func TestEveryFaultHasItsFinding(t *testing.T) {
 	}
 }
 
-func TestWhatPassesByItselfIsNoFinding(t *testing.T) {
+func TestTransientProblemsAreNotReported(t *testing.T) {
 	for name, cause := range map[string]fault{
 		"metadata lag":   onBroker2(func(n *private.Node) { n.Applied = 4 }),
 		"a late replica": placed(1, all, all[:2]),
@@ -390,7 +390,7 @@ func TestDiskThatGrowsFastIsReportedEarly(t *testing.T) {
 	}
 }
 
-func TestGrowthThatBrokersReportNeedsNoSecondLook(t *testing.T) {
+func TestReportedDiskGrowthNeedsNoSecondSnapshot(t *testing.T) {
 	s := healthySnapshot()
 	s.Growth = true
 	for id, grown := range map[int32]int64{1: 0, 2: 900 << 20, 3: -gib} {
@@ -402,7 +402,7 @@ func TestGrowthThatBrokersReportNeedsNoSecondLook(t *testing.T) {
 	}
 }
 
-func TestAllocationOfAJournalAfterStartupIsNoGrowth(t *testing.T) {
+func TestJournalPreallocationDoesNotCountAsDiskGrowth(t *testing.T) {
 	s := healthySnapshot()
 	s.Growth, s.Later = true, healthySnapshot()
 	s.Later.Taken = s.Taken.Add(time.Second)
@@ -412,7 +412,7 @@ func TestAllocationOfAJournalAfterStartupIsNoGrowth(t *testing.T) {
 	}
 }
 
-func TestForecastEndsWhereProducersAreRefused(t *testing.T) {
+func TestTimeUntilDiskFullExcludesReserve(t *testing.T) {
 	s := healthySnapshot()
 	s.Growth = true
 	d := &s.Nodes[2].Dirs[0]
@@ -450,7 +450,7 @@ func TestTrimIsAdvisedOnlyWhereItIsAllowed(t *testing.T) {
 }
 
 // The open transaction has epoch 5.
-func TestHangingAndItsOutcome(t *testing.T) {
+func TestHangingTransactionDetectionAndOutcome(t *testing.T) {
 	type known = private.CoordinatorTxnState
 	const live = TxnOutcome("")
 	for _, c := range []struct {

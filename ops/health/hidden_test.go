@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestFindingsInHiddenTopicsSayWhomToAsk(t *testing.T) {
+func TestFindingsInUnauthorizedTopicsReferToAnAuthorizedUser(t *testing.T) {
 	s := healthySnapshot()
 	report := private.DescribeLogsResponse{Broker: 2, Settings: []private.LegacySetting{{
 		Resource: "a setting", Name: private.HiddenName, Reason: "concerns settings that you are not authorized to describe", Fix: "ask a user",

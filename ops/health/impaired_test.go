@@ -76,7 +76,7 @@ func outline(found []Finding) string {
 
 // What an impaired broker or a bad link explains stands below it, and no healthy follower is
 // blamed.
-func TestConsequencesOfAnImpairmentBlameNobodyElse(t *testing.T) {
+func TestEffectsOfImpairmentAreNotAttributedToHealthyBrokers(t *testing.T) {
 	for _, c := range []struct {
 		want  string
 		cause fault
@@ -111,7 +111,7 @@ func TestConsequencesOfAnImpairmentBlameNobodyElse(t *testing.T) {
 	}
 }
 
-func TestSlowBrokerIsAReasonOnlyAsTheCauseOfOne(t *testing.T) {
+func TestSlowBrokerAloneDoesNotMakeClusterUnhealthy(t *testing.T) {
 	s := healthySnapshot()
 	impaired3("slow-disk")(s)
 	if got := outline(Outages(s.Cluster)); got != "broker-impaired<" || len(UnhealthyFindings(s.Cluster)) > 0 {

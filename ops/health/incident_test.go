@@ -26,7 +26,7 @@ func alertsAfter(faults ...fault) []Finding {
 	return slices.DeleteFunc(RunChecks(s, Checks()), func(f Finding) bool { return !f.NeedsAttention() })
 }
 
-func TestCrashesAreAFindingWhileTheyGoOn(t *testing.T) {
+func TestCrashLoopIsReportedWhileItContinues(t *testing.T) {
 	for want, cases := range [][]fault{{crashed(40, 20), crashed(700, 680, 660)}, {crashed(2500, 1600, 700)}} {
 		for _, cause := range cases {
 			if found := alertsAfter(cause); len(found) != want {
@@ -36,7 +36,7 @@ func TestCrashesAreAFindingWhileTheyGoOn(t *testing.T) {
 	}
 }
 
-func TestAFullDiskIsTheOnlyCause(t *testing.T) {
+func TestFullDiskIsRootCauseOfItsEffects(t *testing.T) {
 	found := alertsAfter(dirFault(private.DirFull), usable(gib), placed(1, all[:2], all[:1]),
 		onBroker2(func(n *private.Node) {
 			n.Background.Failing = []private.FailingTask{{Part: string(failing.Replication)}}
@@ -52,7 +52,7 @@ func TestAFullDiskIsTheOnlyCause(t *testing.T) {
 	}
 }
 
-func TestAnotherErrorOrUserIsAnotherIncident(t *testing.T) {
+func TestEachErrorAndUserHasItsOwnIncidentKey(t *testing.T) {
 	keys := map[string]bool{}
 	for _, f := range alertsAfter(onBroker2(func(n *private.Node) {
 		n.Accepted = AcceptDigests(nil)
@@ -74,7 +74,7 @@ func TestAnotherErrorOrUserIsAnotherIncident(t *testing.T) {
 	}
 }
 
-func TestWhatAnEntryAccepts(t *testing.T) {
+func TestAcceptEntryMatchesFindings(t *testing.T) {
 	topic := Finding{ID: "low-min-isr", Severity: Warning, Subject: "t (1 of 3 partitions)", Topic: "t"}
 	group := Finding{ID: "group-trouble", Severity: Warning, Subject: `group "a,b@c"`, Group: "a,b@c"}
 	slow := Finding{ID: "broker-impaired", Severity: Warning}
@@ -99,7 +99,7 @@ func TestWhatAnEntryAccepts(t *testing.T) {
 	}
 }
 
-func TestTheFirstSecondsOfAStoreAreNoAlarm(t *testing.T) {
+func TestObjectStoreRaisesNoAlertDuringStartup(t *testing.T) {
 	for uptimeMs, want := range map[int64]int{3000: 0, 60_000: 2} {
 		found := alertsAfter(onBroker2(func(n *private.Node) { n.UptimeMs = uptimeMs }), func(s *Snapshot) {
 			s.Archive = ArchiveReports{{Store: "s3://b", HaltReason: "why", Starting: true, Backups: &private.BackupStatus{Enabled: true}}}
@@ -110,14 +110,14 @@ func TestTheFirstSecondsOfAStoreAreNoAlarm(t *testing.T) {
 	}
 }
 
-func TestAQuorumThatCertificatesCostNeedsNoRecovery(t *testing.T) {
+func TestQuorumLossFromTLSErrorAdvisesFixingCertificates(t *testing.T) {
 	f := LostQuorumFinding(1, nil, time.Minute, "x509: why")
 	if !strings.Contains(f.Evidence, "x509: why") || !strings.HasPrefix(f.Fix, "give each broker a valid") {
 		t.Errorf("%+v", f)
 	}
 }
 
-func TestAnAcceptedRefusalHidesNoOther(t *testing.T) {
+func TestAcceptingOneClientErrorDoesNotSilenceOthers(t *testing.T) {
 	found := []Finding{
 		{ID: clientsRejectedID, Severity: Warning, Subject: "pay", Kind: "MESSAGE_TOO_LARGE for User:a"},
 		{ID: clientsRejectedID, Severity: Warning, Subject: "pay", Kind: "MESSAGE_TOO_LARGE for User:b"},
@@ -131,7 +131,7 @@ func TestAnAcceptedRefusalHidesNoOther(t *testing.T) {
 	}
 }
 
-func TestCompactionWithoutRoomIsAnEffectOfItsFullDisk(t *testing.T) {
+func TestCompactionOutOfSpaceIsAttributedToFullDisk(t *testing.T) {
 	s := &Snapshot{Logs: []private.DescribeLogsResponse{{Broker: 2, Logs: []private.LogProblem{{Kind: private.LogCleanupBlocked, HeldBy: "room"}}}}}
 	found := groupUnderFullDisks(append(cleanupBlocked(s), Finding{ID: dirFullID, needsSpaceOn: []int32{2}}))
 	if !found[1].IsCausedBy(found[0]) {

@@ -99,7 +99,7 @@ var mirrorFaults = []faultCase{
 		func(m *private.Mirror, _ *private.MirrorTopic) { m.UsersToCreate = []string{"a", "b"} })},
 }
 
-func TestAFaultOfAMirrorMakesOneFinding(t *testing.T) {
+func TestEachMirrorFaultProducesOneFinding(t *testing.T) {
 	for _, c := range mirrorFaults {
 		s := healthySnapshot()
 		c.cause(s)
@@ -109,7 +109,7 @@ func TestAFaultOfAMirrorMakesOneFinding(t *testing.T) {
 	}
 }
 
-func TestASoundMirrorHasNoFinding(t *testing.T) {
+func TestHealthyMirrorHasNoFindings(t *testing.T) {
 	for name, cause := range map[string]fault{
 		"ordinary retention": mirrored(func(_ *private.Mirror, t *private.MirrorTopic) {
 			t.LagMs, t.Pending = 900, []private.MirrorPendingDeletion{{Start: 9}}

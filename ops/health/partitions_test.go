@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestFindingsGiveTheBrokersCountsAndSayWhenTheyAreOld(t *testing.T) {
+func TestPartitionCountsAreReportedAndMarkedStaleWithoutController(t *testing.T) {
 	s := healthySnapshot()
 	s.Topics, s.Partitions = nil, private.PartitionCounts{Total: 30, Leaderless: 1, UnderReplicated: 25}
 	expectText := func(id, want string) {
@@ -26,7 +26,7 @@ func TestFindingsGiveTheBrokersCountsAndSayWhenTheyAreOld(t *testing.T) {
 	}
 }
 
-func TestLeaderlessPartitionsHideNoneThatRefusesWrites(t *testing.T) {
+func TestLeaderlessPartitionsDoNotHideUnderMinISR(t *testing.T) {
 	for _, c := range []struct {
 		listed             []Partition
 		leaderless, counts int

@@ -32,7 +32,7 @@ func inRacks(racks ...string) fault {
 	}
 }
 
-func TestChecklistForProduction(t *testing.T) {
+func TestProductionChecks(t *testing.T) {
 	tried := map[string]bool{}
 	for name, c := range map[string]struct {
 		cause fault

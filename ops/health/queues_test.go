@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestDiagnosisSpeaksOfLocks(t *testing.T) {
+func TestShareGroupDiagnosisReportsRecordLocks(t *testing.T) {
 	expired := private.LockStats{Expired: 300, DurationMs: 15_000, Again: true}
 	long := private.LockStats{Renewed: 1, RunningMs: 180_000}
 	for _, c := range []struct {

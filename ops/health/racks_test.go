@@ -27,7 +27,7 @@ func zones(racks string) fault {
 func minISR(n int) fault { return func(s *Snapshot) { s.Topics[0].MinISR = n } }
 
 // Plain `doctor` names what makes a grown cluster less safe than a new one, with advice that ends.
-func TestRisksOfAGrownCluster(t *testing.T) {
+func TestReplicationAndRackRisksAfterAddingBrokers(t *testing.T) {
 	on := func(ids ...int32) fault { return placed(1, ids, ids) }
 	adding := func(id int32) fault { return func(s *Snapshot) { s.Topics[0].Partitions[0].Adding = []int32{id} } }
 	fenced3 := func(s *Snapshot) { s.Brokers[2].State = "fenced" }

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-func TestRedactShowsOnlyWhatDoctorWould(t *testing.T) {
+func TestRedactHidesUnauthorizedResources(t *testing.T) {
 	failure := func(names *private.FailureResources) Finding {
 		return healthySnapshot().failureFinding(1, private.FailingTask{Reason: "secret", Names: names})
 	}

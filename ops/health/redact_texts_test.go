@@ -74,7 +74,7 @@ func TestWithoutUsersHidesTheClientsOfStoredFindings(t *testing.T) {
 }
 
 // The texts are those that release bd831148 stored. Do not reword them.
-func TestStoredChangesHideTheirDetails(t *testing.T) {
+func TestRedactEventsHidesDetailsOfStoredChanges(t *testing.T) {
 	names := []private.EventResource{{Type: int8(acl.Topic), Name: "secret"}}
 	for _, c := range []struct {
 		kept, details string
@@ -93,7 +93,7 @@ func TestStoredChangesHideTheirDetails(t *testing.T) {
 	}
 }
 
-func TestFindingsAboutGroupsHideTheOtherNamesInTheirTexts(t *testing.T) {
+func TestRedactHidesTopicsAndTxnIDsInGroupFindings(t *testing.T) {
 	heldBy := func(txn string) private.GroupProgress {
 		return progressOf(with(lagging(0, 0), func(t *topic) {
 			t.Held = private.WaitingPartition{Partitions: 1, SinceMs: ago(time.Hour), Txn: txn}

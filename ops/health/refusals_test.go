@@ -71,7 +71,7 @@ var clientErrorFaults = []faultCase{
 	},
 }
 
-func TestRefusalsStandBelowOnlyTheCauseThatExplainsThem(t *testing.T) {
+func TestClientErrorsAreGroupedOnlyUnderMatchingCause(t *testing.T) {
 	full := func(id int32) fault {
 		return func(s *Snapshot) {
 			n := s.Nodes[id]
@@ -106,7 +106,7 @@ func TestRefusalsStandBelowOnlyTheCauseThatExplainsThem(t *testing.T) {
 	}
 }
 
-func TestRefusalsThatMoveToAnotherBrokerHaveNotEnded(t *testing.T) {
+func TestClientErrorsThatMoveToAnotherBrokerAreNotResolved(t *testing.T) {
 	before, after := healthySnapshot(), healthySnapshot()
 	withClientErrors(failedWrites("ERROR_999"))(before)
 	f := ResultOf(before).Findings[0]

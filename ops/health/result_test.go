@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestAnAbsentFindingHasEndedOnlyIfItWasChecked(t *testing.T) {
+func TestAbsentFindingIsResolvedOnlyIfItWasChecked(t *testing.T) {
 	dead := func(s *Snapshot) { delete(s.Nodes, 2); s.Brokers[1].State = "fenced" }
 	noMirrors := func(s *Snapshot) { s.Gaps = []DataGap{{What: "mirrors", Of: PartMirrors}} }
 	noQuorum := func(s *Snapshot) { s.Controller = -1 }
@@ -43,7 +43,7 @@ func TestAnAbsentFindingHasEndedOnlyIfItWasChecked(t *testing.T) {
 	}
 }
 
-func TestAPartThatWasNotGatheredIsNotChecked(t *testing.T) {
+func TestMissingSnapshotPartIsReportedAsNotChecked(t *testing.T) {
 	for i, name := range partNames {
 		s, part := healthySnapshot(), SnapshotParts(1<<i)
 		s.Gathered &^= part
@@ -61,14 +61,14 @@ func TestAPartThatWasNotGatheredIsNotChecked(t *testing.T) {
 	}
 }
 
-func TestAKeyOutlastsChangingFigures(t *testing.T) {
+func TestIncidentKeyIgnoresPartitionCounts(t *testing.T) {
 	key := func(subject string) string { return Finding{ID: leaderlessID, Subject: subject}.IncidentKey() }
 	if first := key("t (1 of 6 partitions)"); first != key("t (2 of 8 partitions)") || first == key("u") {
 		t.Errorf("%q", first)
 	}
 }
 
-func TestTheQuickLookOnlyAddsBadNews(t *testing.T) {
+func TestQuickCheckOnlyAddsFindingsToResult(t *testing.T) {
 	s := healthySnapshot()
 	s.Topics[0].Partitions[0].Leader, s.Partitions.Leaderless = -1, 1
 	delete(s.Nodes, 2)
@@ -85,7 +85,7 @@ func TestTheQuickLookOnlyAddsBadNews(t *testing.T) {
 	}
 }
 
-func TestTheQuickLookDoesNotAssumeASpareBroker(t *testing.T) {
+func TestQuickCheckDoesNotAssumeASpareBroker(t *testing.T) {
 	s := healthySnapshot()
 	delete(s.Nodes, 3)
 	s.Brokers[2].State = "fenced"
@@ -94,7 +94,7 @@ func TestTheQuickLookDoesNotAssumeASpareBroker(t *testing.T) {
 	}
 }
 
-func TestABrokerBehindAClosedClusterPortIsNeitherDownNorALeader(t *testing.T) {
+func TestBrokerWithBlockedClusterPortIsReportedAsImpairedNotDown(t *testing.T) {
 	s := healthySnapshot()
 	closedPort(s)
 	n := s.Nodes[3]
@@ -110,7 +110,7 @@ func TestABrokerBehindAClosedClusterPortIsNeitherDownNorALeader(t *testing.T) {
 	}
 }
 
-func TestSortKeepsRefusalsBelowTheirCause(t *testing.T) {
+func TestSortKeepsClientErrorsBelowTheirCause(t *testing.T) {
 	found := []Finding{
 		{ID: "dir-full", Severity: Critical},
 		{ID: "clients-refused", Severity: Warning, Cause: "dir-full"},
@@ -122,7 +122,7 @@ func TestSortKeepsRefusalsBelowTheirCause(t *testing.T) {
 	}
 }
 
-func TestFindingsAboutABrokerThatIsBackAreDropped(t *testing.T) {
+func TestFindingsAboutRecoveredBrokerAreDropped(t *testing.T) {
 	r := Result{Findings: []Finding{
 		{ID: brokerDownID, Subject: "broker 2", brokers: []int32{2}},
 		{ID: leaderlessID, Subject: "orders", brokers: []int32{2}},

@@ -63,7 +63,7 @@ func allocatedBytes(s *Snapshot, check func(*Snapshot) []Finding) uint64 {
 	return after.TotalAlloc - before.TotalAlloc
 }
 
-func TestLeaderlessTopicDoesNotCostAPassOverTheCluster(t *testing.T) {
+func TestLeaderlessCheckDoesNotScanClusterPerTopic(t *testing.T) {
 	const topics = 200
 	s := large(99, topics*10)
 	for _, topic := range s.Topics {

@@ -85,7 +85,7 @@ func TestSecuredAndLocalBrokersHaveNoFinding(t *testing.T) {
 }
 
 // A warning would change the exit status of doctor for clusters that it has always passed.
-func TestWeaknessesAreOnlyInfo(t *testing.T) {
+func TestSecurityFindingsHaveInfoSeverity(t *testing.T) {
 	for _, c := range weaknesses {
 		s := healthySnapshot()
 		c.cause(s)

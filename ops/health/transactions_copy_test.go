@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestTransactionsInACopyDoNotHang(t *testing.T) {
+func TestTransactionsInMirrorTopicAreNotHanging(t *testing.T) {
 	for want, state := range []*metadata.Ingest{{Phase: metadata.IngestRunning}, nil} {
 		im, _, err := metadata.Empty().Apply(1, metadata.CreateTopic{
 			ID: uuid.UUID{1}, Name: "t", Partitions: [][]metadata.BrokerID{{1}}, Ingest: state,

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestAssignmentsThatAreNotStoredAreExplained(t *testing.T) {
+func TestRebalancesFromUnstoredAssignmentsAreDiagnosed(t *testing.T) {
 	p := private.GroupProgress{AtMs: 30_000}
 	for i := range int64(6) {
 		p.Rebalances = append(p.Rebalances,

@@ -19,7 +19,7 @@ func logOf(topic string, partition, leader int32) ops.PartitionLog {
 	return ops.PartitionLog{TopicPartition: tp, ID: [16]byte{topic[0]}, Leader: leader, Epoch: 7}
 }
 
-func TestOffsetsAsksEachLeaderOnceAndKeepsWhatItGets(t *testing.T) {
+func TestOffsetsQueriesEachLeaderOnceAndReturnsPartialResults(t *testing.T) {
 	requests := 0
 	r := Reader{Committed: true, CheckEpoch: true}
 	r.Send = func(_ context.Context, leader int32, req kmsg.Request) (kmsg.Response, error) {
@@ -49,7 +49,7 @@ func TestOffsetsAsksEachLeaderOnceAndKeepsWhatItGets(t *testing.T) {
 	}
 }
 
-func TestFetchAllMatchesAnswersByNameOrByID(t *testing.T) {
+func TestFetchAllMatchesResponsesByTopicNameOrID(t *testing.T) {
 	for _, byID := range []bool{false, true} {
 		// The broker answers in reverse order, and leaves out every partition 1.
 		r := Reader{Send: func(_ context.Context, _ int32, req kmsg.Request) (kmsg.Response, error) {
@@ -79,7 +79,7 @@ func TestFetchAllMatchesAnswersByNameOrByID(t *testing.T) {
 	}
 }
 
-func TestAWalkEndsSilentlyAtATruncatedBatchButNotAtADamagedOne(t *testing.T) {
+func TestBatchesIgnoresATruncatedBatchAndReportsACorruptOne(t *testing.T) {
 	w := batch.NewBuilder(batch.BuilderOptions{})
 	for range 3 {
 		_ = w.Append(batch.Record{Value: []byte("value")}) // Build repeats the error

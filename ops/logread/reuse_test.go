@@ -34,7 +34,7 @@ func genBatch(t *rapid.T) Batch {
 	return Batch{Batch: b}
 }
 
-func TestReusedDecoderKeepsNothing(t *testing.T) {
+func TestReusedDecoderKeepsNoStateFromEarlierBatches(t *testing.T) {
 	reuse.Check(t, genBatch, func() func(Batch) ([]string, error) {
 		d := NewDecoder(ops.TopicPartition{Topic: "t"}, 1<<20)
 		return func(b Batch) (records []string, err error) {

@@ -18,7 +18,7 @@ func mirrorIn(states string) private.Mirror {
 	return m
 }
 
-func TestEndIsReportedOnlyWhenEveryTopicIsOpen(t *testing.T) {
+func TestCutoverIsDoneOnlyWhenEveryTopicIsWritable(t *testing.T) {
 	for _, tt := range []struct {
 		name, changed string
 		seen          string // statuses, a second apart
@@ -45,7 +45,7 @@ func TestEndIsReportedOnlyWhenEveryTopicIsOpen(t *testing.T) {
 	}
 }
 
-func TestHiddenTopicsAreNotTakenForOpenOrGivenUp(t *testing.T) {
+func TestHiddenTopicsAreNotAssumedWritableOrAbandoned(t *testing.T) {
 	for _, tt := range []struct {
 		failover    bool
 		state, want string
@@ -76,7 +76,7 @@ func TestUnknownLagIsNotCaughtUp(t *testing.T) {
 	}
 }
 
-func TestNotesNameWhatTheFiguresHide(t *testing.T) {
+func TestNotesReportProblemsThatTheLagDoesNotShow(t *testing.T) {
 	m := private.Mirror{Name: "old", SourceError: "connection refused", PolledMs: 5000, Topics: []private.MirrorTopic{{
 		Name: "a", PartitionCount: 3, LateRecords: 2, Partitions: []private.MirrorPartition{{Partition: 1, Missed: 7}},
 		Pending: []private.MirrorPendingDeletion{
@@ -99,7 +99,7 @@ pending: a: the source has deleted old records in 2 of 3 partitions; the mirror 
 	}
 }
 
-func TestReasonsOfAnEndedCutoverAreCalledPast(t *testing.T) {
+func TestNotesDistinguishAnAbandonedCutoverFromARunningOne(t *testing.T) {
 	m := private.Mirror{State: private.StateMirroring, Waiting: []private.MirrorNote{{Text: "g has members"}}}
 	for state, want := range map[string]string{
 		private.StateStopping: "g has members", private.StateMirroring: "the last cutover did not complete: g has members",

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestWaitingEndsAtAFreshPollWithAnUncopiedTopic(t *testing.T) {
+func TestCaughtUpFailsIfAFreshPollFindsAnUnmirroredTopic(t *testing.T) {
 	m := private.Mirror{
 		State: private.StateFailed, PolledMs: 5000,
 		Skipped: []private.MirrorNote{{Text: "harmless"}, {Kind: private.NoteNotMirrored, Text: "topic u has no copy"}},

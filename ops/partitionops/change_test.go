@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/ops"
 )
 
-func TestFewerReplicasAreALoss(t *testing.T) {
+func TestReducingTheReplicationFactorIsReportedAsALoss(t *testing.T) {
 	reassignment := func(topic string, partition int32, to ...int32) PartitionReassignment {
 		tp := ops.TopicPartition{Topic: topic, Partition: partition}
 		return PartitionReassignment{TopicPartition: tp, From: []int32{1, 2, 3}, To: to}

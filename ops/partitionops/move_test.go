@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestMoveThatWasCancelledElsewhereIsNotDone(t *testing.T) {
+func TestReassignmentCancelledElsewhereIsNotDone(t *testing.T) {
 	tp, now := ops.TopicPartition{Topic: "t", Partition: 0}, time.Now()
 	w := reassignmentWatch{
 		reassignments: []PartitionReassignment{{tp, []int32{1}, []int32{2}, "started"}}, stopped: map[ops.TopicPartition]time.Time{},
@@ -51,9 +51,9 @@ func TestEstimateUsesTheThrottleThatWillApply(t *testing.T) {
 	}
 }
 
-// TestPlanForAMovingPartition gives a partition that moves from broker 1 to 2 each broker as its
+// TestPlanForAPartitionThatIsBeingReassigned gives a partition that moves from broker 1 to 2 each broker as its
 // target.
-func TestPlanForAMovingPartition(t *testing.T) {
+func TestPlanForAPartitionThatIsBeingReassigned(t *testing.T) {
 	row := PartitionRow{Replicas: []int32{2, 1}, Adding: []int32{2}, Removing: []int32{1}}
 	for to, want := range map[int32]string{
 		1: "0 running, 1 replaced, 0 bytes", 2: "1 running, 0 replaced, 0 bytes", 3: "0 running, 1 replaced, 100 bytes",

@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/ops"
 )
 
-func TestMeterDistinguishesStalledAndThrottledMoves(t *testing.T) {
+func TestMeterDistinguishesStalledAndThrottledReassignments(t *testing.T) {
 	const mib, whole = 1 << 20, 100 << 20
 	reassignment := PartitionReassignment{Topic: "t", From: []int32{1}, To: []int32{1, 2}}
 	tp := reassignment.TopicPartition

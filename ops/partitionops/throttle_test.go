@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestThrottleCoversRunningAndNewMoves(t *testing.T) {
+func TestThrottleCoversRunningAndNewReassignments(t *testing.T) {
 	reassignment := func(partition int32, from, to []int32) PartitionReassignment {
 		return PartitionReassignment{Topic: "t", Partition: partition, From: from, To: to}
 	}
@@ -23,7 +23,7 @@ func TestThrottleCoversRunningAndNewMoves(t *testing.T) {
 	}
 }
 
-func TestReplicaThatAMoveAddsIsNoReasonForAnAlert(t *testing.T) {
+func TestAddingReplicaDoesNotMakeAPartitionUnderReplicated(t *testing.T) {
 	p := PartitionRow{Replicas: []int32{1, 2, 3}, ISR: []int32{1, 2}, Adding: []int32{3}}
 	if p.UnderReplicated() {
 		t.Error("under-replicated with all its old replicas in sync")

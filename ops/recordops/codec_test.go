@@ -72,7 +72,7 @@ func encoded(t *testing.T, c *Codec, choice SchemaChoice, key, value string) *kg
 func long(n int64) []byte { return binary.BigEndian.AppendUint64(nil, uint64(n)) }
 
 // A decoded line is written back as the same record, and a decoded null is no tombstone.
-func TestDecodedLinesReadBackExactly(t *testing.T) {
+func TestDecodedJSONLinesRoundTrip(t *testing.T) {
 	c, _ := testCodec()
 	check := func(r *kgo.Record, want string) {
 		t.Helper()
@@ -111,7 +111,7 @@ func TestDecodedLinesReadBackExactly(t *testing.T) {
 	}
 }
 
-func TestANewSchemaReplacesTheHeaderThatWouldHideIt(t *testing.T) {
+func TestEncodingWithANewSchemaDropsTheSchemaHeader(t *testing.T) {
 	c, _ := testCodec()
 	line := `{"value":7,"value_schema_id":4,"headers":[["__value_schema_id",{"b64":"AAAAAAQ="}],["a","b"]]}`
 	r, err := encoder(t, c, SchemaChoice{Value: "5"}).ParseJSON(t.Context(), []byte(line))
@@ -124,7 +124,7 @@ func TestANewSchemaReplacesTheHeaderThatWouldHideIt(t *testing.T) {
 	}
 }
 
-func TestRefusalsOfTheEncoderNameTheCause(t *testing.T) {
+func TestEncoderErrorsReportTheCause(t *testing.T) {
 	c, _ := testCodec()
 	for _, x := range []struct {
 		choice     SchemaChoice
@@ -158,7 +158,7 @@ func kindOf(err error) fault.Kind {
 	return max(f.Kind, kindOf(f.Err))
 }
 
-func TestNumbersAreNotTakenForSchemaIDs(t *testing.T) {
+func TestNumbersAreNotMistakenForSchemaIDs(t *testing.T) {
 	c, calls := testCodec()
 	for i := range int64(2000) {
 		for _, n := range []int64{i, -i, 1<<24 + 1 + i, 1_700_000_000_000 + i<<24} {
@@ -180,7 +180,7 @@ func TestNumbersAreNotTakenForSchemaIDs(t *testing.T) {
 	}
 }
 
-func TestASearchSaysWhatItCouldNotDecode(t *testing.T) {
+func TestSearchReportsUndecodableRecords(t *testing.T) {
 	c, calls := testCodec()
 	f := Filter{Key: NewKeyQuery("ab")}
 	wants := f.Matcher(t.Context(), c)

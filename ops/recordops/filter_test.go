@@ -53,7 +53,7 @@ func TestConditionsCompareFields(t *testing.T) {
 	}
 }
 
-func TestKeysAreExactAndTextIsPlain(t *testing.T) {
+func TestKeyFilterIsExactAndTextFilterIsLiteral(t *testing.T) {
 	c, _ := testCodec()
 	avro := recordtest.Examples()[0].JSON
 	records := []*kgo.Record{
@@ -107,7 +107,7 @@ func TestKeysAreExactAndTextIsPlain(t *testing.T) {
 	}
 }
 
-func TestTheSampleDecidesWhereAKeyIsSought(t *testing.T) {
+func TestLocateInfersThePartitionerFromASample(t *testing.T) {
 	c, _ := testCodec()
 	const count = 12
 	text := func(i int) []byte { return fmt.Append(nil, i) }
@@ -181,7 +181,7 @@ func FuzzFields(f *testing.F) {
 	})
 }
 
-func TestAFieldThatNoRecordHasIsNamed(t *testing.T) {
+func TestFieldMissingFromAllRecordsIsReported(t *testing.T) {
 	for text, want := range map[string]string{
 		"status = open and id = 1": "", "note = 1": "", "status = open and ID > 1 and ID < 9": "the field ID",
 		"value.id = 1": "@header.NAME for a header",

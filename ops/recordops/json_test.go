@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/ops/recordops/recordtest"
 )
 
-func TestRecordsSurviveALineOfJSON(t *testing.T) {
+func TestRecordsRoundTripThroughJSONLines(t *testing.T) {
 	check := func(t *testing.T, r *kgo.Record) {
 		t.Helper()
 		line := AppendJSON(nil, r, false)
@@ -56,7 +56,7 @@ func TestRecordsSurviveALineOfJSON(t *testing.T) {
 	}
 }
 
-func TestAnyBytesSurviveJSON(t *testing.T) {
+func TestArbitraryBytesRoundTripThroughJSON(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		v := rapid.OneOf(rapid.SliceOf(rapid.Byte()), rapid.SliceOfBytesMatching(`[\[\]{}":,a1 \\]{0,12}`)).Draw(t, "value")
 		got, err := bytesFromJSON(AppendBytes(nil, v))
@@ -66,7 +66,7 @@ func TestAnyBytesSurviveJSON(t *testing.T) {
 	})
 }
 
-func TestLinesOfOthersAreRead(t *testing.T) {
+func TestJSONLinesFromOtherToolsAreParsed(t *testing.T) {
 	for in, want := range map[string]*kgo.Record{
 		`{}`:                            {Partition: -1},
 		`{"value":"v"}`:                 {Partition: -1, Value: []byte("v")},

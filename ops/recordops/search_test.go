@@ -205,7 +205,7 @@ func TestConditionsSeeProtobufDefaultsAndTimes(t *testing.T) {
 		[]string{"", "1800"}, map[string]string{`seats = 0`: "1"})
 }
 
-func TestProtobufHidesNothingFromASearch(t *testing.T) {
+func TestSearchSeesProtobufDataThatJSONOmits(t *testing.T) {
 	checkProtobufSearches(t, feedProto, []string{feedUnset, feedWithAny}, map[string]string{
 		`text O-17`: "1", `grep o-1\d`: "1", `id = bus-4`: "0",
 		`text ticket`: "0?", `extra.value = o-17`: "?", `extra.id = o-17`: "?", `extra ~ o-17`: "?",

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/internal/humanize"
 )
 
-func TestSettingsThatDefeatAWriteAreNamed(t *testing.T) {
+func TestWriteCheckWarnsOfRetentionAndCleanupPolicy(t *testing.T) {
 	const day, month = "86400000", "2592000000"
 	for _, c := range []struct {
 		policy, retention, stamps string

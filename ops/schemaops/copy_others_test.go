@@ -26,7 +26,7 @@ func (m *copyFixture) wantNextID(at memRegistry, subject string, want int32) {
 	}
 }
 
-func TestBothRegistriesTakeSchemasAfterACopy(t *testing.T) {
+func TestBothRegistriesAssignDistinctIDsAfterACopy(t *testing.T) {
 	m := fixtureWith(t, fixed("stock", 1, 1), fixed("pay", 1, 2), fixed(":.test:pay", 1, 1))
 	m.run(ops.Done)
 	m.run(ops.Unchanged)
@@ -45,7 +45,7 @@ func TestBothRegistriesTakeSchemasAfterACopy(t *testing.T) {
 	m.wantNextID(m.dest, "last", 20005)
 }
 
-func TestTheGapBeginsAboveIDsThatTheSourceDoesNotList(t *testing.T) {
+func TestIDGapBeginsAboveIDsThatTheSourceDoesNotList(t *testing.T) {
 	for reportsMaxID, next := range map[bool]int32{true: 20002, false: 10002} {
 		m := fixtureWith(t, fixed("a", 1, 1))
 		m.source.view.State.Apply(m.source.view.State.SkipIDs(10000)...)
@@ -57,7 +57,7 @@ func TestTheGapBeginsAboveIDsThatTheSourceDoesNotList(t *testing.T) {
 	}
 }
 
-func TestACopyLeavesTheGapInARegistryThatHasSchemas(t *testing.T) {
+func TestCopyReservesTheIDGapInANonEmptyRegistry(t *testing.T) {
 	m := fixtureWith(t, softDeleted(fixed("a", 1, 1)))
 	m.dest.put(fixed("a", 1, 1), fixed("own", 1, 2))
 	m.loseAt = 1 // as a broker does that knows no gap
@@ -88,7 +88,7 @@ func (m *copyFixture) respondWith(bodies map[string]string) {
 	}
 }
 
-func TestAnOddSubjectIsNamedAndStaysBehind(t *testing.T) {
+func TestUnreadableSubjectIsReportedAndSkipped(t *testing.T) {
 	for name, arrange := range map[string]func(*copyFixture){
 		"Karapace": func(m *copyFixture) { m.respondWith(map[string]string{"/subjects": `["a","odd"]`}) },
 		"Apicurio": func(m *copyFixture) {
@@ -115,7 +115,7 @@ func TestAnOddSubjectIsNamedAndStaysBehind(t *testing.T) {
 	}
 }
 
-func TestNeitherALiveVersionNorAClashStaysBehind(t *testing.T) {
+func TestCopyNeverSkipsALiveVersionOrAConflict(t *testing.T) {
 	m := fixtureWith(t, fixed("a", 1, 1))
 	m.respondWith(map[string]string{"/subjects/a/versions/1": noVersion})
 	m.run(ops.Failed, "404 Not Found")
@@ -125,7 +125,7 @@ func TestNeitherALiveVersionNorAClashStaysBehind(t *testing.T) {
 	m.run(ops.Failed, "1 conflict")
 }
 
-func TestALevelThatIsNotInForceIsNotCopied(t *testing.T) {
+func TestIneffectiveCompatibilityLevelIsNotCopied(t *testing.T) {
 	m := fixtureWith(t, fixed("inherits", 1, 1), fixed("free", 1, 2))
 	m.source.set("CONFIG", "", `{"compatibilityLevel":"FULL"}`)
 	m.source.set("CONFIG", "free", `{"compatibilityLevel":"NONE"}`)
@@ -140,7 +140,7 @@ func TestALevelThatIsNotInForceIsNotCopied(t *testing.T) {
 	m.wantEqual()
 }
 
-func TestACopyNamesSchemasThatCannotBeParsed(t *testing.T) {
+func TestCopyReportsSchemasThatCannotBeParsed(t *testing.T) {
 	v := fixed("checked", 1, 1)
 	v.Type, v.Text = schema.Protobuf, `syntax = "proto3"; import "buf/validate/validate.proto"; message M {}`
 	m := fixtureWith(t, v)

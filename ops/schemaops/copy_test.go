@@ -157,7 +157,7 @@ func (m *copyFixture) wantEqual() {
 	}
 }
 
-func TestACopyEqualsItsSourceAndFollowsIt(t *testing.T) {
+func TestCopyMatchesTheSourceAndPicksUpLaterChanges(t *testing.T) {
 	m := newCopyFixture(t)
 	for _, status := range []string{ops.Planned, ops.Done} {
 		got := m.run(status, `defaultRuleSet, so it is not copied for: "contract"`, `encryption rules: "contract"`)
@@ -178,7 +178,7 @@ func TestACopyEqualsItsSourceAndFollowsIt(t *testing.T) {
 	m.run(ops.Unchanged, `are kept: version 10 of "orders"`)
 }
 
-func TestACopyGoesOnAfterAnyWrite(t *testing.T) {
+func TestCopyResumesAfterAFailureAtAnyWrite(t *testing.T) {
 	const writes = 17
 	for n := 1; n <= writes; n++ {
 		m := newCopyFixture(t)
@@ -193,13 +193,13 @@ func TestACopyGoesOnAfterAnyWrite(t *testing.T) {
 	}
 }
 
-func TestACopyIsReadBack(t *testing.T) {
+func TestCopyIsVerifiedByReadingItBack(t *testing.T) {
 	m := newCopyFixture(t)
 	m.loseAt = 3
 	m.run(ops.Unconfirmed, `differ in version 1 of "contract"`)
 }
 
-func TestAClashIsRefusedBeforeTheFirstWrite(t *testing.T) {
+func TestConflictIsRejectedBeforeTheFirstWrite(t *testing.T) {
 	other := func(v state.Version) state.Version {
 		v.Text = `"string"`
 		return v
@@ -228,7 +228,7 @@ func TestAClashIsRefusedBeforeTheFirstWrite(t *testing.T) {
 	}
 }
 
-func TestACopyReadsOtherRegistries(t *testing.T) {
+func TestCopyReadsThirdPartyRegistries(t *testing.T) {
 	setQuery := func(r *http.Request, name, value string) bool {
 		query := r.URL.Query()
 		query.Set(name, value)
@@ -280,7 +280,7 @@ func TestACopyReadsOtherRegistries(t *testing.T) {
 	}
 }
 
-func TestARefusedReadEndsTheCopy(t *testing.T) {
+func TestCopyFailsIfTheSourceRejectsARead(t *testing.T) {
 	for _, path := range []string{"/subjects", "/config/low", "/subjects/gone/versions", "/subjects/gone/versions/1"} {
 		m := newCopyFixture(t)
 		m.intercept = func(w http.ResponseWriter, r *http.Request) bool {
@@ -296,7 +296,7 @@ func TestARefusedReadEndsTheCopy(t *testing.T) {
 	}
 }
 
-func TestTheLoginIsNotSentToAnotherServer(t *testing.T) {
+func TestCredentialsAreNotSentToAnotherServer(t *testing.T) {
 	other := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { t.Error(r.Header) }))
 	defer other.Close()
 	m := newCopyFixture(t)
@@ -307,12 +307,12 @@ func TestTheLoginIsNotSentToAnotherServer(t *testing.T) {
 	m.run(ops.Failed, "302 Found")
 }
 
-func TestAnEmptySourceIsNamed(t *testing.T) {
+func TestCopyWarnsOfAnEmptySource(t *testing.T) {
 	m := &copyFixture{T: t, source: newMemRegistry(nil), dest: newMemRegistry(nil)}
 	m.run(ops.Unchanged, "lists no subject")
 }
 
-func TestWhatMayStayBehindIsNamedUntilItIsMended(t *testing.T) {
+func TestCopyWarnsOfHiddenIDsAndGlobalSettingsUntilResolved(t *testing.T) {
 	for _, base := range []int32{0, 100000} {
 		m := &copyFixture{T: t, source: newMemRegistry(nil), dest: newMemRegistry(nil)}
 		m.source.put(fixed("a", 1, base+2), fixed("b", 1, base+2), fixed(":.test:a", 1, base+1))
@@ -327,7 +327,7 @@ func TestWhatMayStayBehindIsNamedUntilItIsMended(t *testing.T) {
 	}
 }
 
-func TestTheNextURLIsReadIfOneFails(t *testing.T) {
+func TestCopyFallsBackToTheNextURL(t *testing.T) {
 	server := httptest.NewServer(newCopyFixture(t))
 	defer server.Close()
 	host, warnings := server.Listener.Addr().String(), 0

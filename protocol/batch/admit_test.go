@@ -28,7 +28,7 @@ func wantRejected[E error](t testing.TB, b []byte, r *Rules) E {
 	return wantError[E](t, err)
 }
 
-func TestAdmitLeavesAGoodBatchAsItIs(t *testing.T) {
+func TestAdmitLeavesValidBatchUnchanged(t *testing.T) {
 	for _, c := range allCodecs {
 		for _, from := range []string{"java-v2-" + c.String() + "-20", "kafkapython-v2-" + c.String() + "-20"} {
 			file := clientFile(t, from)
@@ -42,7 +42,7 @@ func TestAdmitLeavesAGoodBatchAsItIs(t *testing.T) {
 	}
 }
 
-func TestAdmitDropsStrayBytesAfterTheBatch(t *testing.T) {
+func TestAdmitIgnoresTrailingBytes(t *testing.T) {
 	one := unhex(t, oneRecordHex)
 	for n := range len(one) {
 		a := admit(t, append(slices.Clone(one), one[:n]...), permissiveRules())
@@ -52,7 +52,7 @@ func TestAdmitDropsStrayBytesAfterTheBatch(t *testing.T) {
 	}
 }
 
-func TestAdmitRefusesWhatIsNotExactlyOneBatch(t *testing.T) {
+func TestAdmitRequiresExactlyOneBatch(t *testing.T) {
 	one := unhex(t, oneRecordHex)
 	v1 := clientFile(t, "java-v1-none-20")
 	for name, set := range map[string][]byte{
@@ -63,7 +63,7 @@ func TestAdmitRefusesWhatIsNotExactlyOneBatch(t *testing.T) {
 	}
 }
 
-func TestAdmitTellsDamage(t *testing.T) {
+func TestAdmitDetectsCorruption(t *testing.T) {
 	one := Batch(unhex(t, oneRecordHex))
 	for name, f := range map[string]func(Batch){
 		"flipped bit":   func(b Batch) { b[70] ^= 4 },
@@ -83,7 +83,7 @@ func TestAdmitTellsDamage(t *testing.T) {
 	}
 }
 
-func TestAdmitHoldsTheHeaderAgainstItself(t *testing.T) {
+func TestAdmitRejectsInconsistentHeader(t *testing.T) {
 	three := build(t, BuilderOptions{}, smallRecords(3)...)
 	for _, headerOnly := range []bool{false, true} {
 		r := permissiveRules()
@@ -136,7 +136,7 @@ var badRecords = map[string]string{
 	"length cut":                     "8c",
 }
 
-func TestAdmitRefusesWrongRecordsWithEveryCodec(t *testing.T) {
+func TestAdmitRejectsMalformedRecordsWithEveryCodec(t *testing.T) {
 	one := Batch(unhex(t, oneRecordHex))
 	for name, hex := range badRecords {
 		for _, c := range allCodecs {
@@ -154,7 +154,7 @@ func TestAdmitRefusesWrongRecordsWithEveryCodec(t *testing.T) {
 	}
 }
 
-func TestRecordAcrossPiecesIsHeldToTheSameRules(t *testing.T) {
+func TestRecordSpanningChunksIsValidated(t *testing.T) {
 	one := Batch(unhex(t, oneRecordHex))
 	// LZ4 frames of raw blocks of one byte each: every field lies across pieces.
 	shred := func(p []byte) []byte {
@@ -180,7 +180,7 @@ func TestRecordAcrossPiecesIsHeldToTheSameRules(t *testing.T) {
 	}
 }
 
-func TestAdmitRefusesGarbageOfEveryCodec(t *testing.T) {
+func TestAdmitRejectsInvalidPayloadOfEveryCodec(t *testing.T) {
 	one := Batch(unhex(t, oneRecordHex))
 	for _, c := range allCodecs[1:] {
 		_ = wantRejected[*InvalidError](t, withPayload(one, c, []byte("this is not compressed at all, I am afraid")), permissiveRules())
@@ -203,7 +203,7 @@ func TestAdmitCorrectsTheMaximumTimestamp(t *testing.T) {
 	}
 }
 
-func TestAdmitClearsAppendTimeAndHorizonOfClients(t *testing.T) {
+func TestAdmitClearsClientLogAppendTimeAndDeleteHorizon(t *testing.T) {
 	good := build(t, BuilderOptions{}, smallRecords(9)...)
 	for _, bits := range []byte{bitAppend, bitHorizon, bitAppend | bitHorizon} {
 		for _, headerOnly := range []bool{false, true} {
@@ -247,7 +247,7 @@ func TestAdmitBoundsTimestamps(t *testing.T) {
 	admit(t, build(t, BuilderOptions{}, Record{Timestamp: 0}, Record{Timestamp: -1}), permissiveRules())
 }
 
-func TestAdmitNamesRecordsWithoutKeyOnCompactedTopics(t *testing.T) {
+func TestAdmitReportsRecordsWithoutKeyOnCompactedTopics(t *testing.T) {
 	for _, c := range allCodecs {
 		r := permissiveRules()
 		r.Compacted, r.HeaderOnly = true, true // the header does not tell keys
@@ -279,7 +279,7 @@ func TestAdmitCountsTheWholeBatchForMaxBytes(t *testing.T) {
 	}
 }
 
-func TestAdmitRefusesZstdForOldRequests(t *testing.T) {
+func TestAdmitRejectsZstdForOldRequests(t *testing.T) {
 	r := permissiveRules()
 	r.NoZstd = true
 	if e := wantRejected[*UnsupportedCodecError](t, build(t, BuilderOptions{Codec: Zstd}, smallRecords(1)...), r); e.Codec != Zstd {
@@ -288,7 +288,7 @@ func TestAdmitRefusesZstdForOldRequests(t *testing.T) {
 	admit(t, build(t, BuilderOptions{Codec: LZ4}, smallRecords(1)...), r)
 }
 
-func TestAdmitRepacksWithTheCodecOfTheTopic(t *testing.T) {
+func TestAdmitRecompressesWithTopicCodec(t *testing.T) {
 	rs := clientRecords(2, 300)
 	o := BuilderOptions{HasProducer: true, ProducerID: 5, ProducerEpoch: 2, BaseSequence: 70, Transactional: true}
 	for _, from := range allCodecs {
@@ -309,21 +309,21 @@ func TestAdmitRepacksWithTheCodecOfTheTopic(t *testing.T) {
 	}
 }
 
-func TestRepackedBatchMustFitToo(t *testing.T) {
+func TestMaxBytesAppliesToRecompressedBatch(t *testing.T) {
 	sent := build(t, BuilderOptions{Codec: Zstd}, clientRecords(2, 300)...)
 	r := permissiveRules()
 	r.KeepProducerCodec, r.Target, r.MaxBytes = false, None, len(sent)+10
 	_ = wantRejected[*TooLargeError](t, sent, r)
 }
 
-func TestHeaderOnlyDoesNotLookAtRecords(t *testing.T) {
+func TestHeaderOnlySkipsRecordValidation(t *testing.T) {
 	one := withPayload(unhex(t, oneRecordHex), LZ4, bytes.Repeat([]byte{7}, 40))
 	r := permissiveRules()
 	r.HeaderOnly = true
 	admit(t, one, r)
 }
 
-func TestAdmitWalksWithoutAllocating(t *testing.T) {
+func TestAdmitDoesNotAllocatePerRecord(t *testing.T) {
 	for _, c := range allCodecs {
 		b := build(t, BuilderOptions{Codec: c}, smallRecords(2000)...)
 		r := permissiveRules()
@@ -335,7 +335,7 @@ func TestAdmitWalksWithoutAllocating(t *testing.T) {
 	}
 }
 
-func TestDecompressedLimitIsForOneRecord(t *testing.T) {
+func TestDecompressedSizeLimitAppliesPerRecord(t *testing.T) {
 	for _, size := range []int{100, 5000, 20_000, 200_000} { // each is read in another way
 		value := make([]byte, size)
 		ten := slices.Repeat([]Record{{Value: value, Timestamp: start}}, 10)

@@ -14,7 +14,7 @@ const (
 		ffffffff 00000001 | 20 00 00 00 08 0000 0001 0c 0000 00000000 00`
 )
 
-func TestVectorOfOneRecordIsReadAndWritten(t *testing.T) {
+func TestSingleRecordTestVectorRoundTrip(t *testing.T) {
 	b, rest, err := Next(unhex(t, oneRecordHex))
 	if err != nil || len(rest) != 0 {
 		t.Fatal(err, rest)
@@ -29,7 +29,7 @@ func TestVectorOfOneRecordIsReadAndWritten(t *testing.T) {
 	}
 }
 
-func TestVectorOfCommitMarkerIsReadAndWritten(t *testing.T) {
+func TestCommitMarkerTestVectorRoundTrip(t *testing.T) {
 	want := Batch(unhex(t, commitHex))
 	kind, epoch, err := ParseControl(want)
 	if kind != ControlCommit || epoch != 0 || err != nil {
@@ -60,7 +60,7 @@ func TestParseControlToleratesUnknownTypesAndLaterVersions(t *testing.T) {
 	_ = wantError[*InvalidError](t, err)
 }
 
-func TestOnlyAWholeMarkerEndsATransaction(t *testing.T) {
+func TestOnlyACompleteMarkerEndsATransaction(t *testing.T) {
 	for name, b := range map[string]Batch{
 		"data":              build(t, BuilderOptions{}, Record{Key: []byte{0, 0, 0, 1}, Value: make([]byte, 6)}),
 		"an emptied commit": WithoutRecords(EndTxnMarker(Marker{ProducerID: 7, Commit: true})),
@@ -87,13 +87,13 @@ func TestBatchesOfOtherClientsAreRead(t *testing.T) {
 	}
 }
 
-func TestBuilderWritesWhatJavaWrites(t *testing.T) {
+func TestBuilderOutputMatchesJavaClient(t *testing.T) {
 	want := clientFile(t, "java-v2-none-20")
 	got := build(t, BuilderOptions{LeaderEpoch: Batch(want).LeaderEpoch()}, clientRecords(2, 20)...)
 	wantSame(t, got, Batch(want))
 }
 
-func TestNextStopsAtWhatIsNotABatch(t *testing.T) {
+func TestNextRejectsInvalidBatch(t *testing.T) {
 	one := unhex(t, oneRecordHex)
 	for n := range one {
 		if _, _, err := Next(one[:n]); !errors.Is(err, ErrShort) {
@@ -116,7 +116,7 @@ func TestNextStopsAtWhatIsNotABatch(t *testing.T) {
 	}
 }
 
-func TestCheckFindsEveryFlippedBitUnderTheCRC(t *testing.T) {
+func TestCheckDetectsEveryBitFlipCoveredByCRC(t *testing.T) {
 	one := Batch(unhex(t, oneRecordHex))
 	for i := posCRC * 8; i < len(one)*8; i++ {
 		c := slices.Clone(one)
@@ -148,7 +148,7 @@ func TestDeleteHorizonIsReadFromBaseTimestamp(t *testing.T) {
 	}
 }
 
-func TestReaderTakesAppendTimeForEveryRecord(t *testing.T) {
+func TestReaderUsesLogAppendTimeForEveryRecord(t *testing.T) {
 	b := build(t, BuilderOptions{LogAppendTime: true, AppendTime: start + 99}, smallRecords(3)...)
 	for _, r := range records(t, b) {
 		if r.Timestamp != start+99 {

@@ -63,8 +63,8 @@ func BenchmarkAdmitHeaderOnly(b *testing.B) {
 	})
 }
 
-// BenchmarkRepack is None to each codec and each codec to None.
-func BenchmarkRepack(b *testing.B) {
+// BenchmarkRecompress is None to each codec and each codec to None.
+func BenchmarkRecompress(b *testing.B) {
 	eachShape(b, func(b *testing.B, batch Batch) {
 		r := &Rules{Target: None, BeforeMax: NoLimit, AfterMax: NoLimit}
 		if batch.Codec() == None {
@@ -78,7 +78,7 @@ func BenchmarkRepack(b *testing.B) {
 	})
 }
 
-func BenchmarkUnpack(b *testing.B) {
+func BenchmarkDecompress(b *testing.B) {
 	eachShape(b, func(b *testing.B, batch Batch) {
 		for b.Loop() {
 			var s stream

@@ -29,7 +29,7 @@ func noise(n int) []byte {
 	return out[:n]
 }
 
-func TestCodecsGiveBackWhatTheyTook(t *testing.T) {
+func TestCodecsRoundTrip(t *testing.T) {
 	testkit.Slow(t)
 	text := bytes.Repeat([]byte("some text that repeats, more or less; "), 40000)
 	for i := range text {
@@ -55,7 +55,7 @@ func TestCodecsGiveBackWhatTheyTook(t *testing.T) {
 	}
 }
 
-func TestWhatWePackIsReadByOtherImplementations(t *testing.T) {
+func TestOtherImplementationsDecompressOurOutput(t *testing.T) {
 	src := slices.Concat(noise(70000), bytes.Repeat([]byte("text "), 50000))
 	readers := map[Codec]func([]byte) (io.Reader, error){
 		Gzip: func(p []byte) (io.Reader, error) { return gzip.NewReader(bytes.NewReader(p)) },
@@ -75,7 +75,7 @@ func TestWhatWePackIsReadByOtherImplementations(t *testing.T) {
 	}
 }
 
-func TestUnpackersTakeWhatOtherClientsWrite(t *testing.T) {
+func TestDecompressorsReadOutputOfOtherClients(t *testing.T) {
 	testkit.Slow(t)
 	src := slices.Concat(noise(70000), bytes.Repeat([]byte("text "), 500000))
 	want := func(name string, c Codec, packed []byte) {
@@ -125,7 +125,7 @@ func TestUnpackersTakeWhatOtherClientsWrite(t *testing.T) {
 	}
 }
 
-func TestLZ4FramesThatJavaCannotReadAreRefused(t *testing.T) {
+func TestLZ4FramesThatJavaCannotReadAreRejected(t *testing.T) {
 	good, _ := Compress(nil, LZ4, 0, noise(100))
 	head := func(flags, block byte) []byte {
 		c := slices.Clone(good)
@@ -163,7 +163,7 @@ func TestXXH32(t *testing.T) {
 	}
 }
 
-func TestSnappyRefusesTheRepeatsOfS2(t *testing.T) {
+func TestSnappyRejectsS2RepeatOffsets(t *testing.T) {
 	// 20 bytes: literal of 4, copy of 8 from 4 back, and a copy with offset 0, which S2 takes for the same again.
 	block := []byte{20, 3 << 2, 'a', 'b', 'c', 'd', 0x01 | 4<<2, 4, 0x01 | 4<<2, 0}
 	if _, err := s2.Decode(nil, block); err != nil {
@@ -235,7 +235,7 @@ func codecOf(name string) Codec {
 // zstd window that is too large for a stream costs zstdMaxWhole, and as much again for the block too many.
 const bombBudget = 84 << 20
 
-func TestBombsAreRefusedInLittleMemory(t *testing.T) {
+func TestDecompressionBombsAreRejectedInBoundedMemory(t *testing.T) {
 	testkit.Slow(t)
 	one := Batch(unhex(t, oneRecordHex))
 	for name, bomb := range bombs(128 << 20) {
@@ -326,7 +326,7 @@ func TestLargePayloadWithinTheLimitStreams(t *testing.T) {
 	}
 }
 
-func TestLimitIsExact(t *testing.T) {
+func TestDecompressionLimitIsExact(t *testing.T) {
 	for _, c := range allCodecs[1:] {
 		packed, _ := Compress(nil, c, 0, noise(200000))
 		if _, err := Decompress(nil, c, packed, 200000); err != nil {
@@ -337,7 +337,7 @@ func TestLimitIsExact(t *testing.T) {
 	}
 }
 
-func TestAnyRecordsSurvive(t *testing.T) {
+func TestArbitraryRecordsRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		field := rapid.Custom(func(t *rapid.T) []byte {
 			if rapid.Bool().Draw(t, "null") {
@@ -401,7 +401,7 @@ func same(a, b Record) bool {
 		})
 }
 
-func TestVarintsSurvive(t *testing.T) {
+func TestVarintsRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		v := rapid.Int64().Draw(t, "v")
 		p := appendVarint(nil, v)
@@ -417,7 +417,7 @@ func TestVarintsSurvive(t *testing.T) {
 	})
 }
 
-func TestShortRecordsAreReadAsAllOthers(t *testing.T) {
+func TestShortRecordParserMatchesGeneralParser(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p := rapid.SliceOfN(rapid.SampledFrom([]byte{0, 1, 2, 3, 4, 8, 12, 20, 0x7f, 0x80, 0x81, 0xff}), 0, 24).Draw(t, "p")
 		if rapid.Bool().Draw(t, "sized") {

@@ -33,7 +33,7 @@ func hugeRecord(t *testing.T, c Codec) Batch {
 	return b
 }
 
-func TestAdmitBytesCoversWhatAdmitAllocates(t *testing.T) {
+func TestAdmitMemoryBoundsActualAllocation(t *testing.T) {
 	testkit.Slow(t)
 	one := Batch(unhex(t, oneRecordHex))
 	if n := AdmitMemory(one, permissiveRules()); n != 0 {
@@ -57,7 +57,7 @@ func TestAdmitBytesCoversWhatAdmitAllocates(t *testing.T) {
 	}
 }
 
-func TestHugeRecordIsNotGathered(t *testing.T) {
+func TestHugeRecordIsNotBuffered(t *testing.T) {
 	b := hugeRecord(t, Gzip)
 	const few = 12 << 20
 	n := coldAllocs(func() {

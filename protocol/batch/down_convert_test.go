@@ -47,7 +47,7 @@ func unwrap(t testing.TB, set []byte) ([]byte, legacyRecord) {
 	}
 }
 
-func TestDownConvertedBatchIsWhatJavaWouldHaveSent(t *testing.T) {
+func TestDownConvertMatchesJavaClient(t *testing.T) {
 	for magic := range int8(2) {
 		for _, c := range oldCodecs {
 			t.Run(fmt.Sprint(magic, c), func(t *testing.T) {
@@ -71,7 +71,7 @@ func TestDownConvertedBatchIsWhatJavaWouldHaveSent(t *testing.T) {
 	}
 }
 
-func TestDownConvertedBatchComesBack(t *testing.T) {
+func TestDownConvertedBatchRoundTrip(t *testing.T) {
 	for _, c := range oldCodecs {
 		for magic := range int8(2) {
 			rs := clientRecords(int(magic), 300)
@@ -173,7 +173,7 @@ func TestDownConvertKeepsWrappersWhole(t *testing.T) {
 	}
 }
 
-func TestDownConvertCannotGiveZstd(t *testing.T) {
+func TestDownConvertRejectsZstd(t *testing.T) {
 	z := build(t, BuilderOptions{Codec: Zstd, BaseOffset: 4}, smallRecords(4)...)
 	_, _, err := DownConvert(nil, z, 1, DownConvertOptions{})
 	_ = wantError[*UnsupportedCodecError](t, err)
@@ -196,7 +196,7 @@ func TestDownConvertSkipsBatchesThatCompactionEmptied(t *testing.T) {
 	}
 }
 
-func TestLegacyLZ4HeadOfVectors(t *testing.T) {
+func TestLegacyLZ4HeaderMatchesTestVectors(t *testing.T) {
 	rs := []Record{
 		{Timestamp: start, Key: []byte("k0"), Value: bytes.Repeat([]byte("hello-karst-"), 12)},
 		{Timestamp: start + 1, Key: []byte("k1"), Value: bytes.Repeat([]byte("hello-karst-"), 12)},

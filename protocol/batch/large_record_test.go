@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestLargeRecordsPassInChunks(t *testing.T) {
+func TestLargeRecordsAreStreamedInChunks(t *testing.T) {
 	value := slices.Repeat(noise(1000), WholeRecordBytes/1000+1)
 	records := []Record{
 		{Offset: 0, Timestamp: 100, Key: []byte("dropped"), Value: value},
@@ -47,7 +47,7 @@ func TestLargeRecordsPassInChunks(t *testing.T) {
 	}
 }
 
-func TestShrinkDoesNotHoldAHugeRecord(t *testing.T) {
+func TestFilterDoesNotBufferAHugeRecord(t *testing.T) {
 	b := hugeRecord(t, LZ4)
 	n := coldAllocs(func() {
 		if _, err := Filter(b, FilterOptions{Keep: func(i int) bool { return i > 0 }, Horizon: -1}); err != nil {

@@ -57,7 +57,7 @@ func withEntryEdit(e []byte, f func([]byte)) []byte {
 	return c
 }
 
-func TestVectorsOfOldMessagesAreRead(t *testing.T) {
+func TestLegacyMessageTestVectorsAreRead(t *testing.T) {
 	for _, v := range []struct {
 		hex string
 		ts  int64
@@ -162,7 +162,7 @@ func TestBatchInOldRequestIsAdmittedAsOne(t *testing.T) {
 	_ = wantLegacyRejected[*InvalidError](t, two, permissiveRules())
 }
 
-func TestAdmitLegacyRefusesMixtures(t *testing.T) {
+func TestAdmitLegacyRejectsMixedMessageSets(t *testing.T) {
 	v0, v1 := message(0, 0, -1, nil, []byte("a")), message(1, 0, start, nil, []byte("b"))
 	gzip1 := legacyRecord{magic: 1, codec: Gzip}
 	wrapper := wrap(t, gzip1, 0, v1)
@@ -204,7 +204,7 @@ func TestAdmitLegacyRefusesMixtures(t *testing.T) {
 	}
 }
 
-func TestKeyOfWrapperIsLost(t *testing.T) {
+func TestWrapperMessageKeyIsDropped(t *testing.T) {
 	set := wrap(t, legacyRecord{magic: 1, codec: Gzip, key: []byte("lost")}, 0, message(1, 0, start, nil, []byte("v")))
 	wantSame(t, records(t, admitLegacy(t, set, permissiveRules()).Batch), []Record{{Timestamp: start, Value: []byte("v")}})
 }
@@ -217,7 +217,7 @@ func TestWrapperWithAppendTimeStampsItsMessages(t *testing.T) {
 	}
 }
 
-func TestRulesOfTheTopicHoldForMessageSets(t *testing.T) {
+func TestTopicRulesApplyToMessageSets(t *testing.T) {
 	plain := append(message(1, 0, start, []byte("k"), nil), message(1, 1, start+3, nil, nil)...)
 	r := permissiveRules()
 	r.Compacted = true

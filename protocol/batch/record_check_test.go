@@ -79,7 +79,7 @@ func TestRecordCheckSeesEachRecordWhole(t *testing.T) {
 	}
 }
 
-func TestRecordCheckIsSparedOnlyRepetitions(t *testing.T) {
+func TestRecordCheckIsSkippedOnlyForRepeatedPrefixes(t *testing.T) {
 	header := []Header{{[]byte("h"), nil}}
 	records := []Record{
 		{Value: []byte("12345")},
@@ -131,7 +131,7 @@ func BenchmarkAdmitWithRecordCheck(b *testing.B) {
 	}
 }
 
-func TestRecordCheckGetsNoRecordAboveItsClaim(t *testing.T) {
+func TestRecordCheckGetsNoRecordAboveMemoryEstimate(t *testing.T) {
 	b, r := checkedBatch(t, LZ4, []Record{{Value: make([]byte, checkedRecordBytes+1<<20)}}), permissiveRules()
 	r.Check = &recordingCheck{}
 	if _, err := Admit(b, r); !errors.As(err, new(*TooLargeError)) || AdmitMemory(b, r) < checkedRecordBytes {

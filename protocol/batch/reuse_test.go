@@ -61,7 +61,7 @@ func (w walk) run(r *Reader) (all []walked, err error) {
 }
 
 // The decompressors come from pools, so each codec must mostly follow itself.
-func TestReusedReaderAndDecompressorsKeepNothing(t *testing.T) {
+func TestReusedReaderAndDecompressorsHaveNoStaleState(t *testing.T) {
 	for _, c := range []Codec{Gzip, Snappy, LZ4, Zstd} {
 		t.Run(c.String(), func(t *testing.T) {
 			reuse.Check(t, func(rt *rapid.T) walk {

@@ -36,7 +36,7 @@ func fastPathSample(t testing.TB) []byte {
 	}).Payload()
 }
 
-func TestSkimPassesOnlyValidRecords(t *testing.T) {
+func TestFastPathAcceptsOnlyValidRecords(t *testing.T) {
 	sample := fastPathSample(t)
 	many := checkedBatch(t, None, slices.Repeat([]Record{{Value: []byte("value")}}, 9000)).Payload()
 	got := []int32{
@@ -57,7 +57,7 @@ func TestSkimPassesOnlyValidRecords(t *testing.T) {
 	}
 }
 
-func FuzzSkim(f *testing.F) {
+func FuzzValidationFastPath(f *testing.F) {
 	f.Add(fastPathSample(f), uint8(4), false)
 	f.Fuzz(func(t *testing.T, payload []byte, count uint8, compacted bool) {
 		checkFastPath(t, payload, int32(count), compacted)

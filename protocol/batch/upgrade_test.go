@@ -30,7 +30,7 @@ func upConvertAll(t *testing.T, set []byte, from int64) (all []Batch, got []Reco
 	}
 }
 
-func TestUpgradeKeepsWhatOtherClientsWrote(t *testing.T) {
+func TestUpConvertPreservesRecordsOfOtherClients(t *testing.T) {
 	for magic := range 2 {
 		for _, c := range oldCodecs {
 			t.Run(fmt.Sprint(magic, c), func(t *testing.T) {
@@ -48,7 +48,7 @@ func TestUpgradeKeepsWhatOtherClientsWrote(t *testing.T) {
 	}
 }
 
-func TestUpgradeKeepsTheOffsetsOfCompactedMessages(t *testing.T) {
+func TestUpConvertKeepsOffsetsOfCompactedMessages(t *testing.T) {
 	v := []byte("v")
 	for name, set := range map[string][]byte{
 		"plain": slices.Concat(message(1, 102, -1, nil, v), message(1, 105, -1, nil, v), message(0, 109, -1, nil, v)),
@@ -70,7 +70,7 @@ func TestUpgradeKeepsTheOffsetsOfCompactedMessages(t *testing.T) {
 	}
 }
 
-func TestUpgradeKeepsAppendTimes(t *testing.T) {
+func TestUpConvertKeepsLogAppendTimes(t *testing.T) {
 	stamped := func(offset, ts int64) []byte {
 		return appendEntry(nil, &legacyRecord{magic: 1, logAppend: true, timestamp: ts}, offset)
 	}
@@ -90,7 +90,7 @@ func TestUpgradeKeepsAppendTimes(t *testing.T) {
 	}
 }
 
-func TestUpgradeStopsAtADamagedMessage(t *testing.T) {
+func TestUpConvertStopsAtCorruptMessage(t *testing.T) {
 	set := slices.Concat(message(1, 0, 1, nil, nil), message(1, 1, 1, nil, []byte("v")))
 	set[len(set)-1]++
 	b, rest, err := UpConvert(set, 0)
@@ -101,7 +101,7 @@ func TestUpgradeStopsAtADamagedMessage(t *testing.T) {
 	_ = wantError[*CorruptError](t, err)
 }
 
-func FuzzUpgrade(f *testing.F) {
+func FuzzUpConvert(f *testing.F) {
 	f.Add(clientFile(f, "java-v0-lz4-20"))
 	f.Add(clientFile(f, "java-v1-none-20"))
 	f.Fuzz(func(t *testing.T, set []byte) {
@@ -111,7 +111,7 @@ func FuzzUpgrade(f *testing.F) {
 	})
 }
 
-func TestEmptyBatchEndsWhereItShould(t *testing.T) {
+func TestFillerBatchEndsAtRequestedOffset(t *testing.T) {
 	for _, to := range []int64{6, 1000, 1 << 40} {
 		b := NewFiller(5, to, 3)
 		if b.Check() != nil || b.NextOffset() != to || b.BaseOffset() != max(5, to-math.MaxInt32) ||

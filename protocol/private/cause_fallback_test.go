@@ -2,7 +2,7 @@ package private
 
 import "testing"
 
-func TestTextCountsOnlyWithoutACause(t *testing.T) {
+func TestErrorTextIsMatchedOnlyWithoutACause(t *testing.T) {
 	const text = "the cluster was recovered: run kctl store claim"
 	for _, c := range []struct {
 		sent Cause

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestAFileSystemCountsOnce(t *testing.T) {
+func TestSharedFileSystemIsCountedOnce(t *testing.T) {
 	dir := func(path, device string, total, usable int64) LogDir {
 		return LogDir{Path: path, Device: device, Total: total, Usable: usable}
 	}

@@ -2,7 +2,7 @@ package private
 
 import "testing"
 
-func TestOnlyARealDryRunCountsAsOne(t *testing.T) {
+func TestOnlyARealDryRunIsReadOnly(t *testing.T) {
 	const body = `{"dry_run":true,"paths":["p"]}`
 	for key, want := range map[int16]bool{Drain.key: true, DeleteBackup.key: true, Prune.key: false, RevokeKey: false} {
 		if got := EffectOf(key, []byte(body)).ReadOnly; got != want {

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestAuditShowsNoSecretOfAMirror(t *testing.T) {
+func TestAuditLogRedactsMirrorSecrets(t *testing.T) {
 	for _, body := range []string{
 		`{"name":"old","settings":{"bootstrap.servers":"k:1","sasl.password":"hunter2"}}`,
 		`{"name":"old","Settings":{"bootstrap.servers":"k:1","pasword":"hunter2"},"other":"hunter2"}`,

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestAuditShowsTheTokenEndpointWithoutSecrets(t *testing.T) {
+func TestAuditLogShowsTokenEndpointWithoutSecrets(t *testing.T) {
 	for address, want := range map[string]string{
 		"https://idp.test/token":                             `"https://idp.test/token"`,
 		"https://u:hunter2@idp.test/token?s=hunter2#hunter2": `"https://idp.test/token"`,

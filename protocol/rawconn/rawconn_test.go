@@ -59,7 +59,7 @@ func TestEachKindOfResponseHeaderIsSkipped(t *testing.T) {
 	}
 }
 
-func TestResponsesOfAWrongSizeAreRefused(t *testing.T) {
+func TestResponsesWithInvalidSizeAreRejected(t *testing.T) {
 	for _, size := range []int{0, 3, 5, 101} {
 		c, _ := connRespondingWith(make([]byte, size))
 		if err := c.Receive(&kmsg.HeartbeatResponse{Version: 4}); err == nil || cap(c.buffer) > 100 {

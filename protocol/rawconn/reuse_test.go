@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit/reuse"
 )
 
-func TestReusedBufferKeepsNothing(t *testing.T) {
+func TestReusedBufferHasNoStaleState(t *testing.T) {
 	reuse.Check(t, func(t *rapid.T) []byte {
 		resp := kmsg.SyncGroupResponse{MemberAssignment: rapid.SliceOf(rapid.Byte()).Draw(t, "assignment")}
 		return reuse.MaybeCorrupt(t, resp.AppendTo(make([]byte, 4)))

@@ -44,7 +44,7 @@ func every(step, first, last int) (seconds []int) {
 	return seconds
 }
 
-func TestWhenRefusalsLastAndEnd(t *testing.T) {
+func TestWhenErrorStreaksAreReportedAndEnd(t *testing.T) {
 	const never, large, replicas, leader = -1, "MESSAGE_TOO_LARGE", "NOT_ENOUGH_REPLICAS", "NOT_LEADER_OR_FOLLOWER"
 	restarts := slices.Concat(every(1, 0, 3), every(1, 20, 23), every(1, 40, 43), every(1, 60, 63), every(1, 80, 83))
 	newTopic := func(r *ClientError, i int) { r.Topic = fmt.Sprint("t", i) }
@@ -102,7 +102,7 @@ func TestWhenRefusalsLastAndEnd(t *testing.T) {
 	}
 }
 
-func TestAFloodOfNamesIsBoundedAndHidesNobodyElse(t *testing.T) {
+func TestFloodOfNamesIsBoundedAndDoesNotHideOtherClients(t *testing.T) {
 	r := newFixture()
 	for second := range 61 {
 		for i := range 300 {
@@ -141,7 +141,7 @@ func TestAFloodOfNamesIsBoundedAndHidesNobodyElse(t *testing.T) {
 	}
 }
 
-func TestWritersHaveRatesAndAWriteShowsACure(t *testing.T) {
+func TestProducerRatesAndRecoveryAfterSuccessfulWrite(t *testing.T) {
 	r, cache := newFixture(), new(ProducerCache)
 	write := func(partition int32) {
 		r.AddWrite(cache, alice, Write{At: r.at, Topic: orders, Partition: partition, Records: 5, Bytes: 500})
@@ -183,7 +183,7 @@ func TestOnlyAClientThatWaitsForAMissingTopicIsReported(t *testing.T) {
 	}
 }
 
-func TestOnlyAListingMayLackItsRights(t *testing.T) {
+func TestOnlyDeniedAdminListingsAreNotReported(t *testing.T) {
 	for request, want := range map[string]int{
 		"DescribeAcls": 0, "DescribeConfigs": 0, "ListGroups": 0,
 		"Metadata": 1, "ListOffsets": 1, "OffsetFetch": 1, "FindCoordinator": 1, "DescribeTopicPartitions": 1,

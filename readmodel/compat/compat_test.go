@@ -126,7 +126,7 @@ func TestBrokersTogetherExportEachSeriesOnce(t *testing.T) {
 	}
 }
 
-func TestLargeClusterSumsItsPartitions(t *testing.T) {
+func TestLargeClusterExportsSumsInsteadOfPartitionSeries(t *testing.T) {
 	v := sampleView(t)
 	v.Groups[0].Topics[0].Positions = nil
 	s := scrapeOf(t, v, 0)
@@ -148,7 +148,7 @@ func TestFencedBrokerIsNotCounted(t *testing.T) {
 	wantSeries(t, s, map[string]string{"kafka_brokers": "[] 1", "kafka_broker_info": "[1 127.0.0.1:9092] 1"})
 }
 
-func TestJMXNamesComeFromTheNativeMetrics(t *testing.T) {
+func TestJMXMetricsAreDerivedFromNativeMetrics(t *testing.T) {
 	s := scrapeOf(t, sampleView(t), 1)
 	s.gauge("karst_partitions", 3, "role", "leader")
 	s.gauge("karst_partitions", 4, "role", "follower")
@@ -163,7 +163,7 @@ func TestJMXNamesComeFromTheNativeMetrics(t *testing.T) {
 	})
 }
 
-func TestIdleShareIsMeasuredOverAtLeastASecond(t *testing.T) {
+func TestCPUIdleRatioIsMeasuredOverAtLeastASecond(t *testing.T) {
 	var meter cpuMeter
 	cores := float64(runtime.GOMAXPROCS(0))
 	for _, c := range []struct{ uptime, busy, idle, idleSeconds float64 }{
@@ -179,7 +179,7 @@ func TestIdleShareIsMeasuredOverAtLeastASecond(t *testing.T) {
 	}
 }
 
-func TestQueriesOfAStartingBroker(t *testing.T) {
+func TestScrapeWhileBrokerIsStarting(t *testing.T) {
 	native := prometheus.NewRegistry()
 	native.MustRegister(prometheus.NewGauge(prometheus.GaugeOpts{Name: "karst_sample"}))
 	h := &Handler{Native: native, Sets: []string{"jmx"}, Source: func() *Source { return nil }}
@@ -204,7 +204,7 @@ func TestQueriesOfAStartingBroker(t *testing.T) {
 }
 
 // The names are those of ApiKeys in Kafka 4.4.
-func TestRequestsAreSpelledAsInKafka(t *testing.T) {
+func TestRequestNamesMatchKafka(t *testing.T) {
 	for key, want := range map[kmsg.Key]string{
 		0: "Produce", 17: "SaslHandshake", 22: "InitProducerId", 29: "DescribeAcls", 36: "SaslAuthenticate",
 		45: "AlterPartitionReassignments", 51: "AlterUserScramCredentials",

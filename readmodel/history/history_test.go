@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestKeepsADayAcrossGapsAndClockSteps(t *testing.T) {
+func TestStoreKeepsOneDayAcrossGapsAndClockSteps(t *testing.T) {
 	s, k, want, random := New(16<<10), Key{Name: "g"}, map[int32]int64{}, rand.New(rand.NewPCG(1, 2))
 	minute := int32(1000)
 	for range 5 * Minutes {
@@ -32,7 +32,7 @@ func TestKeepsADayAcrossGapsAndClockSteps(t *testing.T) {
 	}
 }
 
-func TestIdleSeriesAreDroppedFirst(t *testing.T) {
+func TestIdleSeriesAreEvictedFirst(t *testing.T) {
 	const limit = 8 << 10
 	s, busy := New(limit), Key{Name: "busy"}
 	for minute := int32(1); minute <= 300; minute++ {

@@ -40,7 +40,7 @@ func subscribed(t *testing.T) *Receiver {
 	return r
 }
 
-func TestPushes(t *testing.T) {
+func TestAcceptValidatesAndStoresPushes(t *testing.T) {
 	r, c, now := subscribed(t), Client{Instance: uuid.UUID{1}, ID: "app-1"}, time.Unix(1e9, 0)
 	s, other := r.Subscription(c), r.Subscription(Client{ID: "my-app"})
 	if s.Interval != 10*time.Second || len(other.Metrics) > 0 || other.Interval != defaultInterval {

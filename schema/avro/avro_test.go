@@ -76,7 +76,7 @@ func TestStoredForm(t *testing.T) {
 	}
 }
 
-func TestKeyIgnoresOnlyOrderAndSpelling(t *testing.T) {
+func TestKeyIgnoresOnlyOrderAndFormatting(t *testing.T) {
 	key := func(more string) string { return parse(t, record("R", member("a", "'double'", more))).Key(false) }
 	if key("'default':1.0,'p':1,'q':2,'aliases':['x','y']") != key("'aliases':['y','x'],'q':2,'p':1,'default':1") {
 		t.Error("the order of properties counts")
@@ -174,7 +174,7 @@ func reads(t *testing.T, reader, writer string) string {
 	return strings.Join(lines, ", ")
 }
 
-func TestReads(t *testing.T) {
+func TestCompatibilityRules(t *testing.T) {
 	order := func(fields ...string) string { return record("Order", fields...) }
 	lines := func(typ string) string {
 		return order(member("lines", "{'type':'array','items':"+record("Line", member("qty", typ))+"}"))
@@ -215,7 +215,7 @@ func TestReads(t *testing.T) {
 
 // While x.A is compared, x.B passes on the assumption that x.A does. Then x.A fails, and the union
 // is saved by y.A. The field b, of type x.B, must not pass on what was assumed.
-func TestAFailedBranchLeavesNoAssumptions(t *testing.T) {
+func TestFailedUnionBranchDiscardsAssumedResults(t *testing.T) {
 	a := func(more ...string) string {
 		b := member("b", record("x.B", member("a", "['null','x.A']")))
 		return record("x.A", append([]string{b}, more...)...)

@@ -27,7 +27,7 @@ var allTypesSchema = record("x.All",
 	member("tags", "['null','string',"+texts+"]", "'default':null"))
 
 // The bytes follow the specification's section on the binary encoding.
-func TestRecordsBothWays(t *testing.T) {
+func TestEncodeDecodeRoundTrip(t *testing.T) {
 	wide := "{'type':'fixed','name':'F','size':3,'logicalType':'decimal','precision':6}"
 	for _, c := range [][3]string{ // schema, JSON, bytes
 		{"'null'", "null", ""},
@@ -65,7 +65,7 @@ func TestRecordsBothWays(t *testing.T) {
 	}
 }
 
-func TestEncodeTakesOtherSpellings(t *testing.T) {
+func TestEncodeAcceptsAlternativeJSONForms(t *testing.T) {
 	defaults := record("R", member("p", price, "'default':'\\u0001'"), member("u", "['null','int']", "'default':5"))
 	for _, c := range [][3]string{ // schema, JSON, as it is decoded
 		{price, "1.5", "'1.50'"},
@@ -100,7 +100,7 @@ func TestEncodeTakesOtherSpellings(t *testing.T) {
 	}
 }
 
-func TestEncodeNamesTheField(t *testing.T) {
+func TestEncodeErrorIncludesFieldPath(t *testing.T) {
 	lines := record("Order", member("lines",
 		"{'type':'array','items':['null',"+record("Line", member("qty", "'int'"))+"]}"))
 	for _, c := range [][3]string{
@@ -131,7 +131,7 @@ func TestEncodeNamesTheField(t *testing.T) {
 	}
 }
 
-func TestEncodeDoesNotGuessABranch(t *testing.T) {
+func TestEncodeRejectsAmbiguousUnionValue(t *testing.T) {
 	id := member("id", "'string'")
 	events := "[" + record("Created", id) + "," + record("Deleted", id) + "]"
 	for _, c := range [][3]string{
@@ -150,7 +150,7 @@ func TestEncodeDoesNotGuessABranch(t *testing.T) {
 	}
 }
 
-func TestADecimalGivenAsBytesMustBeOne(t *testing.T) {
+func TestDecimalGivenAsBytesMustFitPrecision(t *testing.T) {
 	for _, c := range [][3]string{
 		{price, `'\u0001\u0086\u009f'`, ""}, // 999.99
 		{price, `'\u00fe\u0079\u0061'`, ""},
@@ -169,7 +169,7 @@ func TestADecimalGivenAsBytesMustBeOne(t *testing.T) {
 }
 
 // The work on a record grows with its size, whatever its lengths and its schema claim.
-func TestBadBytesAreRefusedQuickly(t *testing.T) {
+func TestMalformedPayloadIsRejectedWithBoundedWork(t *testing.T) {
 	const huge = "\xfe\xff\xff\xff\xff\xff\xff\xff\x7f"
 	for _, c := range [][3]string{
 		{"'int'", "", "unexpected end of record"},
@@ -241,7 +241,7 @@ func drawAll(t *rapid.T, depth int) map[string]any {
 }
 
 // An Avro record comes back from its JSON byte for byte; a decimal is never rounded.
-func TestBytesOfAnotherLibraryComeBackExactly(t *testing.T) {
+func TestThirdPartyLibraryRecordsRoundTripExactly(t *testing.T) {
 	s, other := parse(t, allTypesSchema), twmb.MustParse(quoted(allTypesSchema))
 	rapid.Check(t, func(t *rapid.T) {
 		want, err := other.Encode(drawAll(t, 2))
@@ -259,7 +259,7 @@ func TestBytesOfAnotherLibraryComeBackExactly(t *testing.T) {
 }
 
 // The reasons why records do not go through the library. When this fails, think again.
-func TestWhereTheOtherLibraryFallsShort(t *testing.T) {
+func TestThirdPartyLibraryLimitationsStillApply(t *testing.T) {
 	encodings, maps := map[string]bool{}, twmb.MustParse(quoted(texts))
 	for i := 0; len(encodings) < 2; i++ {
 		b, err := maps.Encode(map[string]any{"a": "", "b": ""})

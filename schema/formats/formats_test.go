@@ -20,14 +20,14 @@ func parse(t *testing.T, typ schema.Type, text string) schema.Schema {
 	return s
 }
 
-func TestAnotherFormatIsRefused(t *testing.T) {
+func TestChangingSchemaTypeIsIncompatible(t *testing.T) {
 	incompatibilities, err := CheckCanRead(parse(t, schema.JSON, `{}`), parse(t, schema.Avro, `"int"`), schema.PolicyStrict)
 	if err != nil || len(incompatibilities) != 1 || incompatibilities[0].Rule != "SCHEMA_TYPE_CHANGED" {
 		t.Fatalf("got %v, %v", incompatibilities, err)
 	}
 }
 
-func TestLimits(t *testing.T) {
+func TestParseEnforcesLimits(t *testing.T) {
 	const n = 300
 	for typ, deep := range map[schema.Type]string{
 		schema.Avro:     strings.Repeat(`{"type":"array","items":`, n) + `"int"` + strings.Repeat("}", n),
@@ -45,7 +45,7 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-func TestTextThatGrowsPastTheLimitIsNotStored(t *testing.T) {
+func TestSchemaIsRejectedIfStoredTextExceedsLimit(t *testing.T) {
 	head, tail := `{"type":"fixed","name":"n.F","size":1,"doc":"`, `"}`
 	text := head + strings.Repeat("x", schema.MaxBytes-len(head)-len(tail)) + tail
 	if _, err := Parse(schema.Source{Type: schema.Avro, Text: text, IsNew: true}); !errors.Is(err, schema.ErrTooLarge) {
@@ -80,7 +80,7 @@ func readRecorded(t *testing.T, path string) (rows []recordedResult) {
 
 // The files have the verdicts that Confluent's Schema Registry 8.3.1 gave. A "?" is left open,
 // because that registry does not compare a field that moves into or out of a oneof.
-func TestRecordedVerdicts(t *testing.T) {
+func TestCompatibilityMatchesConfluentResults(t *testing.T) {
 	results := 0
 	check := func(reader, writer schema.Schema, want bool) {
 		t.Helper()
@@ -113,7 +113,7 @@ func TestRecordedVerdicts(t *testing.T) {
 	}
 }
 
-func TestGuess(t *testing.T) {
+func TestDetectType(t *testing.T) {
 	for text, want := range map[string]schema.Type{
 		`"string"`: schema.Avro, `{"type":"array","items":{"type":"record"}}`: schema.Avro,
 		`{"type":"record","fields":[],}`: schema.Avro, `{"type":"object"}`: schema.JSON,
@@ -139,7 +139,7 @@ func TestIndent(t *testing.T) {
 }
 
 // Two bytes of JSON become a hundred in memory.
-func TestARecordHasALimitOfValues(t *testing.T) {
+func TestRecordValueCountIsLimited(t *testing.T) {
 	record := func(value string) []byte { return []byte(`{"a":[` + value + `]}`) }
 	many := record(strings.Repeat(`"",`, schema.MaxJSONValues) + `""`)
 	oneText := record(`"\"` + strings.Repeat(",", schema.MaxJSONValues) + `"`)
@@ -161,7 +161,7 @@ func TestARecordHasALimitOfValues(t *testing.T) {
 	}
 }
 
-func TestTimesThatAreFinerThanNanosecondsAreRefused(t *testing.T) {
+func TestSubNanosecondTimesAreRejected(t *testing.T) {
 	for kind, text := range map[schema.Type]string{
 		schema.Avro: `{"type":"map","values":{"type":"long","logicalType":"timestamp-nanos"}}`,
 		schema.Protobuf: `syntax = "proto3"; import "google/protobuf/timestamp.proto";

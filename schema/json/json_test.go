@@ -40,7 +40,7 @@ func wantError(t *testing.T, about string, err error, want string) {
 	}
 }
 
-func TestText(t *testing.T) {
+func TestTextAndKey(t *testing.T) {
 	s := parse(t, "{ 'title': 'T', 'maximum': 1.50, 'default': {'b': 1, 'a': 2} }")
 	if got := s.Text(schema.FormStored); got != quoted("{'title':'T','maximum':1.50,'default':{'b':1,'a':2}}") {
 		t.Errorf("stored as %s", got)
@@ -78,7 +78,7 @@ func TestInvalidSchemas(t *testing.T) {
 	}
 }
 
-func TestRefsReachTheirTarget(t *testing.T) {
+func TestRefResolution(t *testing.T) {
 	const integer = "{'type':'integer'}"
 	for _, c := range [][]string{
 		{"{'$ref':'#/definitions/a~1b%25','definitions':{'a/b%':" + integer + ",'unused':{'$ref':'gone'}}}"},
@@ -126,7 +126,7 @@ func object(properties string, more ...string) string {
 	return "{" + strings.Join(append([]string{"'type':'object','properties':{" + properties + "}"}, more...), ",") + "}"
 }
 
-func TestReads(t *testing.T) {
+func TestCompatibilityRules(t *testing.T) {
 	tree := func(key, leaf string) string {
 		return "{'$ref':'#/" + key + "/a','" + key + "':{'a':" + object("'b':{'$ref':'#/"+key+"/b'}") +
 			",'b':{'oneOf':[{'type':'null'}," + object("'a':{'$ref':'#/"+key+"/a'},'n':"+leaf) + "]}}}"
@@ -180,7 +180,7 @@ func TestReads(t *testing.T) {
 	}
 }
 
-func TestUnevaluatedKeywordsCloseAnObjectOrAnArray(t *testing.T) {
+func TestUnevaluatedKeywordsCloseContentModel(t *testing.T) {
 	const sealed, ends = "DRAFT2020,'unevaluatedProperties':false", "DRAFT2020,'unevaluatedItems':false"
 	base, first := "'allOf':["+object("'a':"+whole)+"]", "'prefixItems':["+text+"]"
 	for _, c := range [][3]string{ // reader, writer, refusals
@@ -202,7 +202,7 @@ func TestUnevaluatedKeywordsCloseAnObjectOrAnArray(t *testing.T) {
 	}
 }
 
-func TestLenient(t *testing.T) {
+func TestLenientCompatibilityPolicy(t *testing.T) {
 	writer := object("'a':" + text)
 	for reader, want := range map[string]string{
 		object("'a':" + text + ",'b':" + text): "",

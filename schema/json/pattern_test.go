@@ -19,7 +19,7 @@ func withAllPatterns(t *testing.T, text string, each time.Duration) schema.Schem
 
 func payload(record string) schema.Payload { return schema.Payload{Bytes: []byte(quoted(record))} }
 
-func TestPatternsThatBacktrackAreEnforcedOrRefuseNothing(t *testing.T) {
+func TestBacktrackingPatternsAreEnforcedOrSkipped(t *testing.T) {
 	const notOK = "{'pattern':'^(?!ok)'}"
 	for _, c := range [][3]string{ // a schema, a valid record and an invalid one
 		{"{'pattern':'^[a-z]{1,1024}$'}", "'abc'", "'123'"},
@@ -48,7 +48,7 @@ func TestPatternsThatBacktrackAreEnforcedOrRefuseNothing(t *testing.T) {
 	}
 }
 
-func TestRulesThatAreNeverEnforcedAreNamedAndRefuseNothing(t *testing.T) {
+func TestUnenforcedRulesAreReportedAndNeverReject(t *testing.T) {
 	for rule, name := range map[string]string{
 		"{'format':'ipv4'}": "the format 'ipv4'", "{'pattern':'('}": "the pattern '('",
 		"{'pattern':'(?=a)[a-z&&[^b]]'}":                     "the pattern",
@@ -71,7 +71,7 @@ func TestRulesThatAreNeverEnforcedAreNamedAndRefuseNothing(t *testing.T) {
 	}
 }
 
-func TestDotsAndSpacesHaveTheirUsualMeaning(t *testing.T) {
+func TestDotAndWhitespaceClassesHaveStandardMeaning(t *testing.T) {
 	for _, c := range [][3]string{ // a pattern, a text that matches and one that does not
 		{`^\\h$`, ` `, `h`},
 		{`^\\p{Punct}\\p{Digit}$`, `$1`, `-٣`},
@@ -100,7 +100,7 @@ func TestDotsAndSpacesHaveTheirUsualMeaning(t *testing.T) {
 	}
 }
 
-func TestKeywordsThatTheDraftIgnoresAreNamed(t *testing.T) {
+func TestKeywordsIgnoredByDraftAreReported(t *testing.T) {
 	for keyword, rest := range map[string]string{
 		"dependentRequired": "{'a':['b']}", "unevaluatedProperties": "false", "prefixItems": "[false]",
 		"$dynamicRef": "'#/a'", "maxLength": "1,'$ref':'#/a','title':'t'",

@@ -12,7 +12,7 @@ import (
 var proxyKeys string
 
 // A JSON key gets the REST Proxy's bytes, unless the cluster is upgraded.
-func TestKeysGetTheBytesOfTheProxy(t *testing.T) {
+func TestKeyBytesMatchRESTProxy(t *testing.T) {
 	for line := range strings.Lines(proxyKeys) {
 		if line[0] == '#' {
 			continue

@@ -73,7 +73,7 @@ func TestValidationIsBounded(t *testing.T) {
 }
 
 // The reasons why records do not go through the library. When this fails, think again.
-func TestWhereTheOtherLibraryFallsShort(t *testing.T) {
+func TestThirdPartyLibraryLimitationsStillApply(t *testing.T) {
 	// theirs counts allocations as a measure of work.
 	libraryCost := func(text, record string) (work float64, err error) {
 		var s google.Schema
@@ -144,7 +144,7 @@ func drawSchema(t *rapid.T, depth int) string {
 	return "{" + s + "}"
 }
 
-func TestValidateAgreesWithAnotherLibrary(t *testing.T) {
+func TestValidateAgreesWithThirdPartyLibrary(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		text := quoted("{DRAFT2020," + drawSchema(t, 2)[1:])
 		s, err := Parse(schema.Source{Text: text})

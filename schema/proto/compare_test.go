@@ -22,7 +22,7 @@ func compatibilityResult(t *testing.T, reader, writer schema.Schema) string {
 	return strings.Join(parts, ", ")
 }
 
-func TestReads(t *testing.T) {
+func TestCompatibilityRules(t *testing.T) {
 	const (
 		kind   = "FIELD_KIND_CHANGED p.M.a"
 		scalar = "FIELD_SCALAR_KIND_CHANGED p.M.a"
@@ -79,7 +79,7 @@ func TestReads(t *testing.T) {
 	}
 }
 
-func TestRefusalSaysWhy(t *testing.T) {
+func TestIncompatibilityMessageExplainsCause(t *testing.T) {
 	reader := mustParse(t, proto3+"message M { string total = 4; }")
 	found, _ := reader.CheckCanRead(mustParse(t, proto3+"message M { int64 total = 4; }"), "")
 	want := "[FIELD_SCALAR_KIND_CHANGED at p.M.total: field total = 4 is string for the reader " +
@@ -93,7 +93,7 @@ func TestRefusalSaysWhy(t *testing.T) {
 	}
 }
 
-func TestReadsFollowsImports(t *testing.T) {
+func TestCompatibilityCheckFollowsImports(t *testing.T) {
 	with := func(pkg, part string) schema.Schema {
 		return mustParse(t, proto3+`import "part"; message M { map<bool, `+pkg+`.Part> a = 1; }`,
 			"part", `syntax = "proto3"; package `+pkg+"; message Part { Part next = 1; "+part)
@@ -108,7 +108,7 @@ func TestReadsFollowsImports(t *testing.T) {
 }
 
 // A message that moves into an import keeps its name, but records can no longer name it.
-func TestMessageMovedToAnImportIsRemoved(t *testing.T) {
+func TestMessageMovedToImportCountsAsRemoved(t *testing.T) {
 	reader := mustParse(t, proto3+`import "n"; message M {}`, "n", proto3+"message N {}")
 	if got := compatibilityResult(t, reader, mustParse(t, proto3+"message M {} message N {}")); got != "MESSAGE_REMOVED p.N" {
 		t.Error(got)
@@ -142,7 +142,7 @@ func TestComparisonIsBounded(t *testing.T) {
 	}
 }
 
-func TestAFieldThatBecomesRequiredGetsAWarning(t *testing.T) {
+func TestNewlyRequiredFieldCausesWarning(t *testing.T) {
 	const fields = `message M { optional string a = 1; optional N b = 2; required bytes c = 3; } message N {}`
 	old := mustParse(t, proto2+fields).(*parsed)
 	strict := mustParse(t, proto2+strings.ReplaceAll(fields, "optional", "required")).(*parsed)

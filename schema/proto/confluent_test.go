@@ -28,7 +28,7 @@ func eachRecording(t *testing.T, test func(*testing.T, recording)) {
 	}
 }
 
-func TestPositionsAreJavas(t *testing.T) {
+func TestMessageIndexesMatchJava(t *testing.T) {
 	eachRecording(t, func(t *testing.T, r recording) {
 		form := map[bool]schema.Form{true: schema.FormNormalized}[r.Normalize]
 		for _, text := range []string{r.Stored, mustParse(t, r.Sent).Text(form)} {
@@ -50,7 +50,7 @@ func TestPositionsAreJavas(t *testing.T) {
 	})
 }
 
-func TestAPathThatJavaCannotReadKeepsItsMessage(t *testing.T) {
+func TestPythonAndJavaScriptMessageIndexesResolve(t *testing.T) {
 	const nested = `message A { bool a = 1; } message B { bool b = 2; } }`
 	implied := mustParse(t, proto3+`message M { map<bool, bool> m = 1;`+nested)
 	written := mustParse(t, proto3+`message M { repeated MEntry m = 1;

@@ -94,7 +94,7 @@ func wantError(t *testing.T, err error, part string) {
 	}
 }
 
-func TestTextAndDescriptorAreOneSchema(t *testing.T) {
+func TestTextAndDescriptorAreEquivalent(t *testing.T) {
 	files := fromProtoc(t)
 	units := encoded(t, files[0])
 	for _, file := range files {
@@ -132,7 +132,7 @@ func TestTextAndDescriptorAreOneSchema(t *testing.T) {
 //
 // A Protobuf descriptor is stored as a text that gives the same descriptor, with every message at
 // its position.
-func TestPrintingKeepsProtocsDescriptor(t *testing.T) {
+func TestPrintingPreservesProtocDescriptor(t *testing.T) {
 	for _, file := range fromProtoc(t) {
 		s := mustParse(t, encoded(t, file), "units.proto", read(t, "units.proto"))
 		types, err := s.(*parsed).types()
@@ -181,7 +181,7 @@ message M {
 	}
 }
 
-func TestKey(t *testing.T) {
+func TestComparisonKey(t *testing.T) {
 	for _, c := range []struct {
 		name, a, b       string
 		same, normalized bool
@@ -219,7 +219,7 @@ func TestKey(t *testing.T) {
 	}
 }
 
-func TestNormalizingKeepsPositions(t *testing.T) {
+func TestNormalizingPreservesMessageIndexes(t *testing.T) {
 	s := mustParse(t, proto2+`message M { map<bool, bool> z = 9; optional group B = 2 {} optional group A = 1 {} }`)
 	normalized := mustParse(t, s.Text(schema.FormNormalized))
 	if b, a := normalized.RecordName([]int{0, 1}), normalized.RecordName([]int{0, 2}); b != "p.M.B" || a != "p.M.A" {
@@ -227,7 +227,7 @@ func TestNormalizingKeepsPositions(t *testing.T) {
 	}
 }
 
-func TestTagsSurviveWithoutTheirImport(t *testing.T) {
+func TestConfluentTagsArePreservedWithoutImport(t *testing.T) {
 	s := mustParse(t, proto3+`message M { string ssn = 1 [(confluent.field_meta).tags = "PII", (acme.x) = 1]; }`)
 	file := serialized(t, s)
 	if len(file.MessageType[0].Field[0].Options.UninterpretedOption) > 0 || len(file.Dependency) > 0 {
@@ -258,7 +258,7 @@ func TestReferenceReplacesBuiltInFile(t *testing.T) {
 	roundTrip(t, s, "", `{"d":{"iso":"x"}}`)
 }
 
-func TestImportReadsNoFile(t *testing.T) {
+func TestImportDoesNotReadFileSystem(t *testing.T) {
 	absolute, err := filepath.Abs("testdata/units.proto")
 	if err != nil {
 		t.Fatal(err)
@@ -269,14 +269,14 @@ func TestImportReadsNoFile(t *testing.T) {
 	}
 }
 
-func TestSchemasThatProtocRefusesAndRegistriesHold(t *testing.T) {
+func TestSchemasInvalidOnlyForProtocAreAccepted(t *testing.T) {
 	s := mustParse(t, proto3+`message M { option (M) = 1; option nothing = 2;
 		int32 a_b = 1; int32 aB = 2; E e = 3; F f = 4; }
 		enum E { option allow_alias = true; A = 1; } enum F { B = 1; C = 0; }`)
 	roundTrip(t, s, "", `{"a_b":1,"aB":2,"e":"E_0","f":"C"}`)
 }
 
-func TestRefusedSchemas(t *testing.T) {
+func TestInvalidSchemasAreRejected(t *testing.T) {
 	deep := &messageProto{Name: new("M")}
 	for range 2 * schema.MaxDepth {
 		deep = &messageProto{Name: new("M"), NestedType: []*messageProto{deep}}
@@ -315,7 +315,7 @@ func TestRefusedSchemas(t *testing.T) {
 }
 
 // Each level doubles the ways to the last file, and the linker tries them all.
-func TestPublicImportsCannotExplode(t *testing.T) {
+func TestExponentialPublicImportsAreRejected(t *testing.T) {
 	imports := []string{"a40", "", "b40", ""}
 	for i := range 40 {
 		text := fmt.Sprintf(`import public "a%d"; import public "b%d";`, i+1, i+1)

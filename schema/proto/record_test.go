@@ -56,7 +56,7 @@ func roundTrip(t *testing.T, s schema.Schema, message, json string) schema.Paylo
 	return p
 }
 
-func TestRecordsOfProtoc(t *testing.T) {
+func TestProtocRecordsRoundTrip(t *testing.T) {
 	for _, r := range records {
 		s, p := sample(t, r.file), payload(t, r.hex)
 		if got, err := s.Decode(p); string(got) != r.json {
@@ -73,7 +73,7 @@ func TestRecordsOfProtoc(t *testing.T) {
 	}
 }
 
-func TestMessagesByNameAndPosition(t *testing.T) {
+func TestMessageLookupByNameAndIndex(t *testing.T) {
 	s := sample(t, "order.proto")
 	for _, name := range []string{"Order.Line", "com.acme.shop.Order.Line", ".com.acme.shop.Order.Line"} {
 		if p := roundTrip(t, s, name, `{"n":1}`); fmt.Sprint(p.MessagePath) != "[0 0]" {
@@ -96,7 +96,7 @@ func TestMessagesByNameAndPosition(t *testing.T) {
 	roundTrip(t, forwarding, "p.M", `{"a":true}`)
 }
 
-func TestRecordWithoutAPathIsShownButNotValid(t *testing.T) {
+func TestRecordWithoutMessagePathDecodesButIsInvalid(t *testing.T) {
 	s := mustParse(t, proto3+"message M { string s = 1; int32 n = 2; }")
 	for body, want := range map[string]string{
 		"":                 `{"s":"","n":0}`,
@@ -115,7 +115,7 @@ func TestRecordWithoutAPathIsShownButNotValid(t *testing.T) {
 	}
 }
 
-func TestEncodeNamesTheField(t *testing.T) {
+func TestEncodeErrorIncludesFieldPath(t *testing.T) {
 	order := sample(t, "order.proto")
 	if _, err := order.Encode([]byte(`{"id":9007199254740993,"byName":{},"Remark":"x","state":1}`), ""); err != nil {
 		t.Error(err)
@@ -140,7 +140,7 @@ func TestEncodeNamesTheField(t *testing.T) {
 	wantError(t, err, "Legacy.Row.cell: the required field is missing")
 }
 
-func TestValidateRefusesWhatDoesNotMatch(t *testing.T) {
+func TestValidateRejectsMismatchedPayload(t *testing.T) {
 	order, legacy := sample(t, "order.proto"), sample(t, "legacy.proto")
 	for _, c := range []struct {
 		schema    schema.Schema
@@ -176,7 +176,7 @@ func withBytes(b []byte, number protowire.Number, value []byte) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(b, number, protowire.BytesType), value)
 }
 
-func TestDecodeSaysWhatItLeavesOut(t *testing.T) {
+func TestDecodeReportsUnknownFields(t *testing.T) {
 	s := mustParse(t, proto3+`import "google/protobuf/any.proto"; message M { google.protobuf.Any a = 1; }`)
 	foreign := withBytes(withBytes(nil, 1, []byte("x/Other")), 2, []byte{8, 1})
 	got, err := s.Decode(schema.Payload{Bytes: withBytes([]byte{0x38, 1}, 1, foreign)})

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestTimestampsAreReadAsAnyOtherTime(t *testing.T) {
+func TestTimestampFieldsAcceptAllTimeFormats(t *testing.T) {
 	s := mustParse(t, `syntax = "proto3"; import "google/protobuf/timestamp.proto";
 		message Visit {
 			google.protobuf.Timestamp seen_at = 1; repeated google.protobuf.Timestamp all = 2;

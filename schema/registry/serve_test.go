@@ -35,7 +35,7 @@ func newTestService(budget *memory.Budget) *Service {
 	return s
 }
 
-func TestALeaderRefusesTheChangeOfARevokedLogin(t *testing.T) {
+func TestLeaderRejectsChangeAfterCredentialRevocation(t *testing.T) {
 	s := newTestService(memory.New(memory.Options{}))
 	s.o.RevokedAt = func(string) int64 { return 20 }
 	w := writeAttempt{leader: s.leader.local, base: s.copy.published.Load()}
@@ -48,7 +48,7 @@ func TestALeaderRefusesTheChangeOfARevokedLogin(t *testing.T) {
 	}
 }
 
-func TestStalledClientsGiveWay(t *testing.T) {
+func TestStalledClientsAreEvictedUnderMemoryPressure(t *testing.T) {
 	for _, sends := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newTestService(memory.New(memory.Options{}))

@@ -31,7 +31,7 @@ func request(op Operation, name string) Request {
 }
 
 // A Deny wins over every Allow; only an Allow implies Describe.
-func TestKafkasRules(t *testing.T) {
+func TestDecisionsFollowKafkaRules(t *testing.T) {
 	write, starPrefix := on(Allow, Write, "app-x"), on(Allow, Write, "*")
 	starPrefix.Pattern = Prefixed
 	for name, c := range map[string]struct {
@@ -110,7 +110,7 @@ func TestDecideAllNames(t *testing.T) {
 	}
 }
 
-func TestCheckRefusesInvalidBindings(t *testing.T) {
+func TestCheckRejectsInvalidBindings(t *testing.T) {
 	good := on(Allow, Read, "t")
 	for _, b := range []Binding{
 		{},
@@ -138,8 +138,8 @@ func TestFilterPatterns(t *testing.T) {
 
 func pick[T any](r *rand.Rand, from ...T) T { return from[r.IntN(len(from))] }
 
-// TestSetAgreesWithAList compares the index with a scan of all bindings, after each random change.
-func TestSetAgreesWithAList(t *testing.T) {
+// TestSetMatchesALinearScan compares the index with a scan of all bindings, after each random change.
+func TestSetMatchesALinearScan(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	names := []string{"a", "ab", "abc", "b", "*"}
 	var s *Set
@@ -187,7 +187,7 @@ func TestDecideDoesNotAllocate(t *testing.T) {
 	}
 }
 
-func TestGroups(t *testing.T) {
+func TestACLsForUserGroups(t *testing.T) {
 	allow, deny := on(Allow, Read, "app-"), on(Deny, All, "app-x")
 	staff, contractors := allow.by("Group:staff", "*"), deny.by("Group:contractors", "*")
 	for name, c := range map[string]struct {

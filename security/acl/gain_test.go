@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestNewReadersOfACopy(t *testing.T) {
+func TestNewReadersListsPrincipalsThatGainAccess(t *testing.T) {
 	all, no := on(Allow, Read, "*"), on(Deny, All, "pay")
 	for name, c := range map[string]struct {
 		policy Policy

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestLikelyMeant(t *testing.T) {
+func TestNormalizePrincipal(t *testing.T) {
 	for given, want := range map[string]string{
 		"User:ann ": "User:ann", "User:ann\r": "User:ann", "User:\ufeffann": "User:ann", " Group: a": "Group:a",
 		"User:CN=x, O=Acme": "User:CN=x,O=Acme", "User:CN = x, O = A B": "User:CN=x,O=A B",

@@ -42,7 +42,7 @@ func recordLines(t *testing.T, use func(*Logger)) (lines []line) {
 	return lines
 }
 
-func TestFloodIsCountedAndDisplacesNoOtherClass(t *testing.T) {
+func TestDroppedEventsAreCountedAndOtherClassesUnaffected(t *testing.T) {
 	lines := recordLines(t, func(l *Logger) {
 		for i := range maxOthers + 7 {
 			l.Log(Event{Kind: Change, Resource: fmt.Sprint(i)})
@@ -60,7 +60,7 @@ func TestFloodIsCountedAndDisplacesNoOtherClass(t *testing.T) {
 	}
 }
 
-func TestClientTextStaysInItsField(t *testing.T) {
+func TestClientTextCannotInjectLogFields(t *testing.T) {
 	const forged = "x\"}\n{\"event\":\"login\""
 	lines := recordLines(t, func(l *Logger) { l.Log(Event{Principal: forged, ClientID: strings.Repeat("c", 1<<15)}) })
 	if len(lines) != 1 || lines[0].Principal != forged || len(lines[0].ClientID) != maxField+len("...") {

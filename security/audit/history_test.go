@@ -12,7 +12,7 @@ import (
 )
 
 // The volume of refusals in the audit log is bounded.
-func TestFailedLoginsCannotRotateTheHistoryAway(t *testing.T) {
+func TestFailedAuthenticationsCannotRotateOutOldEvents(t *testing.T) {
 	var out bytes.Buffer
 	record(t, func() io.Writer { return &out }, func(l *Logger) {
 		for i := range 4000 {
@@ -33,7 +33,7 @@ func TestFailedLoginsCannotRotateTheHistoryAway(t *testing.T) {
 	}
 }
 
-func TestOnePrincipalCannotRotateTheHistoryAway(t *testing.T) {
+func TestOnePrincipalCannotRotateOutOldEvents(t *testing.T) {
 	testkit.Slow(t)
 	for _, c := range []eventClass{
 		changes, {Change, true, true}, {Change, false, false}, {Authentication, true, false}, {Access, true, false},
@@ -71,7 +71,7 @@ func TestOnePrincipalCannotRotateTheHistoryAway(t *testing.T) {
 	}
 }
 
-func TestGuessingFromOneAddressHidesNoOther(t *testing.T) {
+func TestFailuresFromOneAddressDoNotSuppressOthers(t *testing.T) {
 	lines := recordLines(t, func(l *Logger) {
 		for i := range 3000 {
 			name := fmt.Sprint(i, strings.Repeat("x", maxField))
@@ -89,7 +89,7 @@ func TestGuessingFromOneAddressHidesNoOther(t *testing.T) {
 	}
 }
 
-func TestRequestThatChangesNothingMakesOneLine(t *testing.T) {
+func TestValidateOnlyRequestLogsOneLine(t *testing.T) {
 	lines := recordLines(t, func(l *Logger) {
 		for i := range 100 {
 			l.Log(Event{Kind: Change, Allowed: true, Call: CallID{Conn: 1}, ValidateOnly: true, Resource: fmt.Sprint(i)})

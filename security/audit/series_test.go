@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestRoutineCommitsAreSampledAndHideNoReset(t *testing.T) {
+func TestOffsetCommitSamplingDoesNotHideResets(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	l := New(io.Discard, nil, func() time.Time { return now })
 	commit := func(group string, conn uint64, outcome Outcome) bool {
@@ -32,7 +32,7 @@ func TestRoutineCommitsAreSampledAndHideNoReset(t *testing.T) {
 	}
 }
 
-func TestASecondOrderIsNoRepetition(t *testing.T) {
+func TestLogFirstIsNotSuppressedAsRecurring(t *testing.T) {
 	lines := recordLines(t, func(l *Logger) {
 		for i, log := range []func(Event){l.LogFirst, l.LogRecurring, l.LogFirst, l.LogRecurring} {
 			log(Event{Kind: Change, Allowed: true, Call: CallID{1, int64(i)}})

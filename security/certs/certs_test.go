@@ -28,7 +28,7 @@ func fixtureCert() *x509.Certificate {
 	return certstest.Must(ReadCertificates(fixture("cert.pem"), ""))[0]
 }
 
-func TestStoresOfOpenSSLAndKeytool(t *testing.T) {
+func TestReadsStoresFromOpenSSLAndKeytool(t *testing.T) {
 	for _, c := range []struct{ files, password, keyPassword, err string }{
 		{"key.pem cert.pem", "", "", ""},
 		{"cert.pem key-sec1.pem", "", "unused", ""},
@@ -70,7 +70,7 @@ func TestStoresOfOpenSSLAndKeytool(t *testing.T) {
 	}
 }
 
-func TestPEMAsPeopleWriteIt(t *testing.T) {
+func TestPEMParsingToleratesFormattingVariants(t *testing.T) {
 	ca := certstest.NewCA("ca")
 	leaf := ca.Issue("leaf")
 	text := "\ufeffBag Attributes\n" + ca.CertPEM + certstest.NewCA("unrelated").CertPEM + leaf.KeyPEM + leaf.CertPEM + ca.CertPEM
@@ -123,7 +123,7 @@ func TestBadRenewalKeepsTheOldCertificate(t *testing.T) {
 }
 
 // The expected values are those of Java 17 and Apache Kafka 4.4.
-func TestPrincipalsAreKafkas(t *testing.T) {
+func TestPrincipalMappingMatchesKafka(t *testing.T) {
 	const want = `CN=a\=b,1.2.840.113549.1.9.1=#160b6140622e6578616d706c65,2.5.4.5=#13023432,` +
 		`OU=\ x\ +UID=u7,O=Müller\, \"A\" \<\#1\>\;,C=DE,DC=shop`
 	if got, err := subjectText(fixtureCert().RawSubject); got != want {

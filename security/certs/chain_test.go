@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestTheNoticeIsShorterThanWhatToolsLeave(t *testing.T) {
+func TestRenewalWarningComesAfterAutomaticRenewalIsDue(t *testing.T) {
 	for lifetime, want := range map[time.Duration]time.Duration{
 		day: 72 * time.Minute, 30 * day: 36 * time.Hour, 44 * day: 11 * day, 90 * day: 14 * day, 365 * day: 30 * day,
 	} {

@@ -27,7 +27,7 @@ func derOf(text string) string {
 	return string(block.Bytes)
 }
 
-func TestRevocationListsAreRenewedAndNeverLoseARevocation(t *testing.T) {
+func TestCRLReloadNeverDropsARevocation(t *testing.T) {
 	ca, other, now := certstest.NewCA("ca"), certstest.NewCA("other"), time.Now().Truncate(time.Second)
 	server, ann, bob := ca.Issue("server"), ca.Issue("ann"), ca.Issue("bob")
 	middle := ca.Issue("middle", func(c *x509.Certificate) { c.IsCA, c.BasicConstraintsValid = true, true })

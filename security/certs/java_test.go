@@ -23,7 +23,7 @@ func TestPKCS12TrustStoresTrustWhatJavaTrusts(t *testing.T) {
 	}
 }
 
-func TestKeyStoresOpenOrNameTheCause(t *testing.T) {
+func TestKeyStoresOpenOrReportTheCause(t *testing.T) {
 	const convert = ".*keytool -importkeystore"
 	for _, c := range []struct{ file, password, want string }{
 		{"chain.p12", "secret", "^2 certificates"},

@@ -62,7 +62,7 @@ func requireOutcome(t *testing.T, name string, s Status, want string) {
 	}
 }
 
-func TestRenewalsAreVerifiedAsPeersWill(t *testing.T) {
+func TestRenewedCertificatesAreVerifiedBeforeUse(t *testing.T) {
 	old, leaf := issuing.Issue("k").KeyStore(issuing), issuing.Issue("k")
 	other, retired := certstest.NewCA("root"), certstest.NewCA("retired", days(-900, -1))
 	ended := root.Certify(issuing.Key, "issuing", certstest.AsCA, days(-900, -1))
@@ -146,7 +146,7 @@ func TestOnlyTheClusterPortKeepsAnExpiredCertificate(t *testing.T) {
 	}
 }
 
-func TestACertificateEndsWithItsChain(t *testing.T) {
+func TestCertificateExpiresWithTheFirstCAInItsChain(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		ca, leaf [2]int
@@ -177,7 +177,7 @@ func TestACertificateEndsWithItsChain(t *testing.T) {
 	}
 }
 
-func TestClientsAtRiskAreRemembered(t *testing.T) {
+func TestExpiringClientCertificatesAreTracked(t *testing.T) {
 	var cs clientsAtRisk
 	now := time.Now()
 	chain := func(name string, from, to int) Chain { return Chain{root.Issue(name, days(from, to)).Cert, root.Cert} }

@@ -38,7 +38,7 @@ func wantError(t *testing.T, err error, want string) {
 	}
 }
 
-func TestSecretsAreSealedAndOpenWithTheKey(t *testing.T) {
+func TestSecretsAreEncryptedAndDecryptWithTheKey(t *testing.T) {
 	pair := certstest.NewCA("ca")
 	given := with(with(testSettings(), Key, pair.KeyPEM), Chain, pair.CertPEM)
 	stored := certstest.Must(Seal(testKey, nil, given))
@@ -65,14 +65,14 @@ func TestSecretsAreSealedAndOpenWithTheKey(t *testing.T) {
 	}
 }
 
-func TestAStoredSealKeepsOpening(t *testing.T) {
+func TestStoredSecretFormatStillDecrypts(t *testing.T) {
 	got, err := Open(testKey, with(testSettings(), Password, "sealed:1:S2xqUB/gy5fuzuWEJiWCGu1Qk1eQ8l9hBt2ZNSVYWPhyRqw"))
 	if err != nil || got[Password] != "hunter2" {
 		t.Errorf("%v, %v", got, err)
 	}
 }
 
-func TestASecretNeedsAKey(t *testing.T) {
+func TestEncryptingASecretRequiresAKey(t *testing.T) {
 	for _, key := range []string{"", "short"} {
 		_, err := Seal(key, nil, testSettings())
 		wantError(t, err, "openssl rand -base64 32")
@@ -83,7 +83,7 @@ func TestASecretNeedsAKey(t *testing.T) {
 }
 
 // A secret is never stored or shown in the clear, and opens only for its connection.
-func TestASecretIsBoundToWhereItGoes(t *testing.T) {
+func TestSecretIsBoundToItsConnectionSettings(t *testing.T) {
 	stored := certstest.Must(Seal(testKey, nil, testSettings()))
 	for name, value := range map[string]string{
 		Bootstrap: "127.0.0.1:2", Protocol: "SASL_PLAINTEXT", Verification: "false", Mechanism: "SCRAM-SHA-256",
@@ -104,7 +104,7 @@ func TestASecretIsBoundToWhereItGoes(t *testing.T) {
 	}
 }
 
-func TestOnlyPlainValuesAreAccepted(t *testing.T) {
+func TestSettingsThatReferToFilesAreRejected(t *testing.T) {
 	for _, tt := range []struct{ name, value, want string }{
 		{"ssl.truststore.location", "ca.jks", "do not read files"},
 		{"sasl.jaas.config", "M required password=hunter2;", "do not read files"},
@@ -122,7 +122,7 @@ func TestOnlyPlainValuesAreAccepted(t *testing.T) {
 	}
 }
 
-func TestTLSChecksWhatTheSettingsSay(t *testing.T) {
+func TestTLSVerificationFollowsTheSettings(t *testing.T) {
 	ca, other := certstest.NewCA("ca"), certstest.NewCA("other")
 	leaf := ca.Issue("broker")
 	pair := certstest.Must(tls.X509KeyPair([]byte(leaf.CertPEM), []byte(leaf.KeyPEM)))
@@ -154,7 +154,7 @@ func TestTLSChecksWhatTheSettingsSay(t *testing.T) {
 	}
 }
 
-func TestIssuedTokensAreKeptAndRefusalsHideTheirBody(t *testing.T) {
+func TestOAuthTokensAreCachedAndErrorsOmitTheBody(t *testing.T) {
 	var issued atomic.Int32
 	issuer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")

@@ -29,7 +29,7 @@ func signFor(t *testing.T, s Settings, addr string, allowed ...string) string {
 	return fmt.Sprint(string(message), err)
 }
 
-func TestBrokerLendsItsRoleOnlyToAllowedHosts(t *testing.T) {
+func TestBrokerUsesItsIAMRoleOnlyForAllowedHosts(t *testing.T) {
 	iam := hostedtest.StartIAM(t).SetEnv(t)
 	for _, tt := range []struct {
 		pattern, addr string
@@ -57,7 +57,7 @@ func TestBrokerLendsItsRoleOnlyToAllowedHosts(t *testing.T) {
 	wantError(t, err, "allowed.hosts")
 }
 
-func TestIAMLoginsOfABroker(t *testing.T) {
+func TestBrokerIAMAuthenticationSettings(t *testing.T) {
 	hostedtest.StartIAM(t).SetEnv(t)
 	key := with(with(iamSettings(), Username, "AKIA1"), Password, "hunter2")
 	check := func(s Settings, host, want string) {
@@ -76,7 +76,7 @@ func TestIAMLoginsOfABroker(t *testing.T) {
 	check(key, "a.invalid", "AWS_REGION")
 }
 
-func TestOnlyAProfileThatFailsIsNamed(t *testing.T) {
+func TestOnlyAFailingAWSProfileIsReported(t *testing.T) {
 	hostedtest.StartIAM(t).SetEnv(t)
 	for _, tt := range []struct{ profile, file, want string }{
 		{"", "[default]\nregion=eu-west-1", ""},

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/security/certs/certstest"
 )
 
-func TestABrokersNameIsCheckedAsInJava(t *testing.T) {
+func TestBrokerHostNameIsVerifiedAsInJava(t *testing.T) {
 	ca := certstest.NewCA("ca")
 	limited := (*certstest.Pair)(nil).Issue("limited", func(c *x509.Certificate) {
 		c.IsCA, c.BasicConstraintsValid, c.PermittedDNSDomains = true, true, []string{"shop.test"}

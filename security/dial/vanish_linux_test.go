@@ -13,7 +13,7 @@ import (
 )
 
 // No timeout of a request helps here, so only the socket can notice.
-func TestBrokersClientLeavesAMachineThatHasVanished(t *testing.T) {
+func TestBrokerClientDetectsADeadPeer(t *testing.T) {
 	testkit.SlowParallel(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -69,7 +69,7 @@ func TestPrecedenceAndSharing(t *testing.T) {
 }
 
 // The delays for bytes and mutations were measured on Apache Kafka 4.4.
-func TestDelaysAreKafkas(t *testing.T) {
+func TestThrottleTimesMatchKafka(t *testing.T) {
 	for _, c := range []struct {
 		limit  Limit
 		amount float64
@@ -157,7 +157,7 @@ func TestConsumersShareAQuotaFairly(t *testing.T) {
 	}
 }
 
-func TestInventedClientIDsUseBoundedMemory(t *testing.T) {
+func TestManyClientIDsUseBoundedMemory(t *testing.T) {
 	l, r := NewLimiter(defaults), rules(rule("client-id", Produce, 1))
 	charge := func(now time.Time, id int) time.Duration {
 		limit, _ := r.ForClient(Produce, "", strconv.Itoa(id))
@@ -178,7 +178,7 @@ func TestInventedClientIDsUseBoundedMemory(t *testing.T) {
 	}
 }
 
-func TestInvalidQuotas(t *testing.T) {
+func TestInvalidQuotasAreRejected(t *testing.T) {
 	for _, entity := range []string{"", "group=g", "user user=a", "user ip"} {
 		if _, err := NewEntity(parts(entity)); !errors.Is(err, ErrInvalid) {
 			t.Errorf("entity %q: %v", entity, err)

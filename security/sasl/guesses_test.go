@@ -28,7 +28,7 @@ func fromAddress(t *testing.T, last byte) context.Context {
 	return lobby.NewContext(t.Context(), slot)
 }
 
-func TestGuessesAreSlowedAndHonestLoginsAreNot(t *testing.T) {
+func TestWrongPasswordsAreThrottledAndCorrectOnesAreNot(t *testing.T) {
 	right := func() bool { return true }
 	for _, knownGood := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -63,7 +63,7 @@ func TestGuessesAreSlowedAndHonestLoginsAreNot(t *testing.T) {
 	}
 }
 
-func TestGuessersWhoHangUpAndTryManyUsersAreSlowed(t *testing.T) {
+func TestEarlyDisconnectsAcrossManyUsersAreThrottled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var g authThrottle
 		here, right := fromAddress(t, 1), func() bool { return true }
@@ -100,7 +100,7 @@ func TestGuessersWhoHangUpAndTryManyUsersAreSlowed(t *testing.T) {
 	})
 }
 
-func TestGuessersHaveOnePlaceInTheQueueOfDerivations(t *testing.T) {
+func TestEachAddressGetsOneKeyDerivationSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const derivation = 10 * time.Millisecond
 		var g authThrottle

@@ -29,7 +29,7 @@ func signedBy(algorithm jose.SignatureAlgorithm, key any, id string) string {
 	return certstest.Must(certstest.Must(signer.Sign([]byte("{}"))).CompactSerialize())
 }
 
-func TestKeySetsThatKafkaReads(t *testing.T) {
+func TestJWKSVariantsAcceptedByKafkaAreParsed(t *testing.T) {
 	key := certstest.Must(rsa.GenerateKey(rand.Reader, 2048))
 	plain, standard := base64.RawURLEncoding.EncodeToString, base64.StdEncoding.EncodeToString
 	withN := func(n string) string { return fmt.Sprintf(`"kty":"RSA","e":"AQAB","n":%q`, n) }
@@ -74,7 +74,7 @@ func keyText(p *certstest.Pair, id string) string {
 	return string(certstest.Must(jose.JSONWebKey{Key: p.Key.Public(), KeyID: id}.MarshalJSON()))
 }
 
-func TestSkippedSigningKeyIsNamedOnce(t *testing.T) {
+func TestSkippedSigningKeyIsLoggedOnce(t *testing.T) {
 	const broken, sealing = `{"kid":"new","kty":"RSA","n":"?","e":"AQAB"}`, `{"kid":"sealing","use":"enc"}`
 	var log bytes.Buffer
 	open := func(keys ...string) (*KeySet, error) {
@@ -91,7 +91,7 @@ func TestSkippedSigningKeyIsNamedOnce(t *testing.T) {
 	}
 }
 
-func TestFirstLoginAfterARotationWaitsForOneFetch(t *testing.T) {
+func TestUnknownSigningKeyWaitsForOneJWKSFetch(t *testing.T) {
 	old, renewed := certstest.NewCA("old"), certstest.NewCA("new")
 	file := certstest.File(t, `{"keys":[`+keyText(old, "1")+`]}`)
 	synctest.Test(t, func(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 )
 
 // A token made for another purpose does not log in.
-func TestOnlyAccessTokensLogIn(t *testing.T) {
+func TestOnlyAccessTokensAuthenticate(t *testing.T) {
 	const hour = time.Hour
 	for _, c := range []struct {
 		typ, claims string

@@ -28,7 +28,7 @@ func outcome(who Identity, err error) string {
 	return fmt.Sprintf("%s %q", who.Principal, who.Groups)
 }
 
-func TestWhoHoldsAToken(t *testing.T) {
+func TestIdentityFromTokenClaims(t *testing.T) {
 	const ann, address = `"name":"ann",`, `"name":"a@x",`
 	for _, c := range []struct{ groupsClaim, claims, want string }{
 		{"", ann + `"groups":["a"]`, `User:ann []`},
@@ -76,7 +76,7 @@ func TestWhoHoldsAToken(t *testing.T) {
 	}
 }
 
-func TestTimeOfIssueInTheFutureCountsAsUnknown(t *testing.T) {
+func TestFutureIssuedAtCountsAsUnknown(t *testing.T) {
 	for iat, known := range map[string]bool{"1500": true, "1501": false, "1000000": false} {
 		who, err := testBearer("").AccessToken(t.Context(), unsignedToken(`"name":"ann","iat":`+iat))
 		if err != nil || who.Issued.IsZero() == known {
@@ -85,7 +85,7 @@ func TestTimeOfIssueInTheFutureCountsAsUnknown(t *testing.T) {
 	}
 }
 
-func TestUserInfoGivesOnlyWhatTheIDTokenLacks(t *testing.T) {
+func TestUserInfoOnlyFillsClaimsMissingFromTheIDToken(t *testing.T) {
 	const profile = `"name":"bob","groups":["b"]`
 	for _, c := range []struct{ claims, userInfo, want string }{
 		{`"name":"ann","groups":["a"]`, "", `User:ann ["Group:a"]`},

@@ -108,7 +108,7 @@ func TestSCRAMDoesNotRevealUsers(t *testing.T) {
 	}
 }
 
-func TestDelegationTokenLogin(t *testing.T) {
+func TestDelegationTokenAuthentication(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, s := newAccounts()
 		s.arrives = time.Now().Add(300 * time.Millisecond)
@@ -136,7 +136,7 @@ func TestDelegationTokenLogin(t *testing.T) {
 	})
 }
 
-func TestPlainCacheFollowsTheUser(t *testing.T) {
+func TestPlainPasswordCacheFollowsUserChanges(t *testing.T) {
 	a, s := newAccounts()
 	check := func(ctx context.Context, static map[string]string, message string, want bool) {
 		t.Helper()
@@ -191,7 +191,7 @@ func FuzzSettings(f *testing.F) {
 	})
 }
 
-func FuzzLoginMessages(f *testing.F) {
+func FuzzSASLMessages(f *testing.F) {
 	f.Add([]byte(rfcFirst), []byte(rfcFinal))
 	f.Add([]byte("n,a=id,n=id,r=x,tokenauth=true"), []byte("\x00user\x00x"))
 	f.Add([]byte("n,a=x,\x01auth=Bearer eyJhbGciOiJub25lIn0.eyJleHAiOjFlMTB9.\x01k=v\x01\x01"), []byte{1})

@@ -33,7 +33,7 @@ func authenticateRaw(t *testing.T, a *Accounts, first, final string) bool {
 	return exchange(t.Context(), []byte(strings.ReplaceAll(final, "PROOF", base64.StdEncoding.EncodeToString(key)))).Done
 }
 
-func TestSCRAMRefusesWhatItsGrammarDoes(t *testing.T) {
+func TestSCRAMRejectsMalformedMessages(t *testing.T) {
 	a, s := newAccounts()
 	s.set("a=b", "pencil", scram.SHA256)
 	s.set("grün", "pencil", scram.SHA256)
@@ -73,7 +73,7 @@ func TestSCRAMRefusesWhatItsGrammarDoes(t *testing.T) {
 	}
 }
 
-func TestUnknownUsersLookLikeTheRealOnes(t *testing.T) {
+func TestUnknownUsersAreIndistinguishableFromRealOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // an unknown token is awaited
 		shown := func(a *Accounts, name, extension string) string {
 			reply := a.SCRAM(scram.SHA256)(t.Context(), []byte("n,,n="+name+",r=abc"+extension)).Reply

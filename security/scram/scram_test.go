@@ -6,7 +6,7 @@ import (
 )
 
 // The example of RFC 7677, section 3.
-func TestServerSignatureOfTheRFC(t *testing.T) {
+func TestServerSignatureMatchesRFC7677(t *testing.T) {
 	const nonce, salt = "rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0", "W22ZaJ0SNY7soEsUEjb6gQ=="
 	raw, _ := base64.StdEncoding.DecodeString(salt)
 	c, err := Derive(SHA256, "pencil", raw, 4096)
@@ -22,7 +22,7 @@ func TestServerSignatureOfTheRFC(t *testing.T) {
 	}
 }
 
-func TestTokenPasswordIsKafkas(t *testing.T) {
+func TestTokenPasswordMatchesKafka(t *testing.T) {
 	const want = "FbFZUVODRFV4qioJQ4T/ivW1y8hZ0oMbz3jrsXxf07NZ5pPsIHancjh4pjRmaWVGyQuOOST17CoxMfxil/iCBg=="
 	if got := TokenPassword("token-secret", "ploBvfNRRm2scCaQkJnnlA"); got != want {
 		t.Error(got)

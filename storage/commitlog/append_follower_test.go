@@ -9,7 +9,7 @@ import (
 )
 
 // What a follower is about to do in an old leadership must not happen to the log of a later one, which may be its own.
-func TestFollowersOfAnOldLeadershipChangeNothing(t *testing.T) {
+func TestFollowerWritesWithStaleEpochAreRejected(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	if _, err := l.AppendAsFollower(3, fixture.Spec{At: 0, Leader: 3}.Build()); err != nil {
 		t.Fatal(err)
@@ -33,7 +33,7 @@ func TestFollowersOfAnOldLeadershipChangeNothing(t *testing.T) {
 }
 
 // A follower that catches up copies batches of older epochs after it was told of the newest: they end where the log ends.
-func TestEpochsEndWhereTheCopiedLogEnds(t *testing.T) {
+func TestEpochEndOffsetsFollowReplicatedBatches(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	if err := l.SetEpoch(7); err != nil {
 		t.Fatal(err)
@@ -55,7 +55,7 @@ func TestEpochsEndWhereTheCopiedLogEnds(t *testing.T) {
 }
 
 // The leader's log start may lie inside a batch. A follower that begins there is sent all of the batch.
-func TestCopyBeginsWithABatchThatHoldsTheStart(t *testing.T) {
+func TestFollowerAcceptsBatchThatSpansLogStart(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	if err := l.TruncateFully(fixture.AnyEpoch, 22); err != nil {
 		t.Fatal(err)
@@ -78,7 +78,7 @@ func TestCopyBeginsWithABatchThatHoldsTheStart(t *testing.T) {
 }
 
 // A leadership ends while a write of it hangs: who takes part in the cluster must not hang with it.
-func TestLeadershipEndsWhileAWriteHangs(t *testing.T) {
+func TestSetEpochDoesNotWaitForHungWrite(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	if err := l.SetEpoch(4); err != nil {
 		t.Fatal(err)
@@ -105,7 +105,7 @@ func TestLeadershipEndsWhileAWriteHangs(t *testing.T) {
 // No leader has batches of a leadership after its own. What was asked for in one and read in a later one, of which the
 // follower knows nothing yet, may not continue its log at all, and would hide from the next leader where the two part
 // (KAFKA-18723).
-func TestFollowersTakeNothingFromALaterLeadership(t *testing.T) {
+func TestFollowerRejectsBatchesOfNewerEpoch(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	end, err := l.AppendAsFollower(5, fixture.Spec{At: 0, Leader: 5}.Build())
 	if err != nil {

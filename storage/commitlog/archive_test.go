@@ -48,7 +48,7 @@ func tenSegments(t *testing.T, fs vfs.FS, change ...func(*Options)) *Log {
 
 // A replica deletes a local segment only below the pointer's end, if it has that epoch and end and
 // the store is its cluster's.
-func TestLocalRetentionDeletesOnlyWhatTheArchiveHas(t *testing.T) {
+func TestLocalRetentionDeletesOnlyArchivedSegments(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*ArchiveConfig, *Config)
 		local  int64
@@ -80,7 +80,7 @@ func TestLocalRetentionDeletesOnlyWhatTheArchiveHas(t *testing.T) {
 	}
 }
 
-func TestUploadFromAFullDiskAsksForRetention(t *testing.T) {
+func TestUploadFromFullDiskTriggersRetention(t *testing.T) {
 	var space DiskSpace
 	asked := 0
 	l := tenSegments(t, fixture.NewDisk(1), func(o *Options) { o.Space, o.OnRetentionDue = &space, func(*Log) { asked++ } })
@@ -93,7 +93,7 @@ func TestUploadFromAFullDiskAsksForRetention(t *testing.T) {
 }
 
 // Neither ordinary retention nor an old image raises the start past archived records.
-func TestOnlyADroppedArchiveRaisesTheStart(t *testing.T) {
+func TestOnlyDroppingTheArchiveRaisesLogStart(t *testing.T) {
 	l := tenSegments(t, fixture.NewDisk(1))
 	if err := retainWith(l, archivedTo(l, 12)); err != nil {
 		t.Fatal(err)
@@ -110,7 +110,7 @@ func TestOnlyADroppedArchiveRaisesTheStart(t *testing.T) {
 }
 
 // None of the checkpoints is there, and either file with the epochs may be lost.
-func TestArchivedOffsetsOutliveTheCheckpoints(t *testing.T) {
+func TestArchivedOffsetsSurviveLossOfCheckpoints(t *testing.T) {
 	for _, lost := range []string{"", files.EpochFile, files.ArchivedEpochsFile} {
 		for _, end := range []int64{12, 20} {
 			disk := fixture.NewDisk(1)
@@ -131,7 +131,7 @@ func TestArchivedOffsetsOutliveTheCheckpoints(t *testing.T) {
 	}
 }
 
-func TestIdleLogKnowsItsLocalStartAndEpochs(t *testing.T) {
+func TestUnloadedLogReportsLocalStartAndEpochs(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := tenSegments(t, disk)
 	if err := retainWith(l, archivedTo(l, 12)); err != nil {
@@ -144,7 +144,7 @@ func TestIdleLogKnowsItsLocalStartAndEpochs(t *testing.T) {
 	}
 }
 
-func TestLostProducersOfArchivedRecordsAreDamage(t *testing.T) {
+func TestMissingProducerSnapshotOfTieredLogIsCorruption(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := tenSegments(t, disk)
 	if err := errors.Join(retainWith(l, archivedTo(l, 12)), l.Close()); err != nil {
@@ -187,7 +187,7 @@ func TestTransactionStaysOpenBelowTheLocalStart(t *testing.T) {
 	}
 }
 
-func TestCompactionStopsAtThePointerAndPauses(t *testing.T) {
+func TestCompactionStopsAtArchiveEndAndCanBePaused(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(compacting))
 	for _, value := range []string{"a", "b", "", "c"} {
 		putAll(t, l, fixture.KV{Key: "k", Value: value})

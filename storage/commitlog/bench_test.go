@@ -121,7 +121,7 @@ func BenchmarkSliceToSocket(b *testing.B) {
 
 // One pass of compaction over 64 MiB of records of 100 bytes, of which each key was written 15
 // times or once. The figure is of the log's bytes.
-func BenchmarkClean(b *testing.B) {
+func BenchmarkCompaction(b *testing.B) {
 	const records = 600_000
 	for _, codec := range []batch.Codec{batch.None, batch.LZ4, batch.Zstd} {
 		for _, keys := range []int{records / 15, records} {

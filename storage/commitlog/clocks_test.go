@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
-func TestTombstoneGetsItsWholeTimeWhateverTheClocksDo(t *testing.T) {
+func TestTombstoneRetentionIgnoresClockSkewAndDowntime(t *testing.T) {
 	var ran time.Duration
 	l := openTest(t, fixture.NewDisk(1), with(compacting), func(o *Options) {
 		o.Wall = func() time.Time { return fixture.T0 }

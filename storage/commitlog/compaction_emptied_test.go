@@ -62,7 +62,7 @@ func wantAllCommitted(t *testing.T, what string, l *Log) {
 	}
 }
 
-func TestEmptiedMarkersEndNothingInFollowersAndRecovery(t *testing.T) {
+func TestEmptiedMarkersEndNoTransactionInFollowersOrRecovery(t *testing.T) {
 	for _, commit := range []bool{true, false} {
 		leaderDisk, followerDisk := fixture.NewDisk(1), fixture.NewDisk(2)
 		leader, follower := emptyMarkers(t, leaderDisk, commit), openTest(t, followerDisk, with(compacting))

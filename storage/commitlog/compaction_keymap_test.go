@@ -12,7 +12,7 @@ import (
 )
 
 // Few keys are judged by offset and many by hash. A small map makes passes end inside batches.
-func TestCleanLeavesExactlyTheLastRecords(t *testing.T) {
+func TestCompactionLeavesExactlyTheLastRecords(t *testing.T) {
 	const ahead = len(keyReader{}.ahead)
 	for _, keys := range []int{3, 70, 2000} {
 		for _, maxBytes := range []int64{1, 1 << 20} {
@@ -59,7 +59,7 @@ func cleanToEnd(t *testing.T, l *Log, maxBytes int64) {
 }
 
 // Such records get in while only headers are validated, before the topic becomes a compacted one.
-func TestCleanKeepsRecordsWithWrongOffsets(t *testing.T) {
+func TestCompactionKeepsRecordsWithInvalidOffsets(t *testing.T) {
 	const recordBytes, posDelta = 9, 3
 	for _, deltas := range [][]byte{{1, 0}, {4, 5}} {
 		l := openTest(t, fixture.NewDisk(1), with(compacting))

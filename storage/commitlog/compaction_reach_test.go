@@ -31,7 +31,7 @@ func hasOffsetZero(t *testing.T, l *Log) bool {
 }
 
 // A follower copies its log again only if it must truncate below CompactedBelow.
-func TestInterruptedCompactionRemembersItsReach(t *testing.T) {
+func TestInterruptedCompactionPersistsCompactedOffset(t *testing.T) {
 	for n, done := 1, false; !done; n++ {
 		disk := fixture.NewDisk(uint64(n))
 		faulty := vfs.NewFaulty(disk)
@@ -48,7 +48,7 @@ func TestInterruptedCompactionRemembersItsReach(t *testing.T) {
 	}
 }
 
-func TestTruncationDuringCompactionCostsNoKey(t *testing.T) {
+func TestTruncationDuringCompactionLosesNoKey(t *testing.T) {
 	l := overwrittenLate(t, fixture.NewDisk(1))
 	unread := l.Size()
 	afterTheKeys := func(_ context.Context, n int64) (err error) {

@@ -28,7 +28,7 @@ func wantSeen(t *testing.T, l *Log, want ...string) {
 	}
 }
 
-func TestCleanKeepsTheLastRecordOfEachKey(t *testing.T) {
+func TestCompactionKeepsLastRecordOfEachKey(t *testing.T) {
 	for _, codec := range []batch.Codec{batch.None, batch.Gzip, batch.Snappy, batch.LZ4, batch.Zstd} {
 		t.Run(codec.String(), func(t *testing.T) {
 			l := openTest(t, fixture.NewDisk(1), with(compacting))
@@ -53,7 +53,7 @@ func TestCleanKeepsTheLastRecordOfEachKey(t *testing.T) {
 }
 
 // The next offset is known even when all records are gone.
-func TestCleanKeepsTheEndOfTheLog(t *testing.T) {
+func TestCompactionPreservesLogEndOffset(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk, with(compacting))
 	putAll(t, l, fixture.KV{Key: "a", Value: "1"}, fixture.KV{Key: "a", Value: ""})
@@ -73,7 +73,7 @@ func TestCleanKeepsTheEndOfTheLog(t *testing.T) {
 
 // Tombstones and markers are removed after a delete horizon, set when compaction first finds them
 // (KIP-534).
-func TestTombstonesStayForTheirTime(t *testing.T) {
+func TestTombstonesAreKeptUntilDeleteHorizon(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(compacting))
 	putAll(t, l, fixture.KV{Key: "a", Value: "1"}, fixture.KV{Key: "b", Value: "1"}, fixture.KV{Key: "a", Value: ""})
 	cleanLogAt(t, l, fixture.T0)
@@ -115,7 +115,7 @@ func TestDeleteHorizonKeepsTimestamps(t *testing.T) {
 	}
 }
 
-func TestCleanRemovesAbortedRecords(t *testing.T) {
+func TestCompactionRemovesAbortedRecords(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(compacting))
 	putAll(t, l, fixture.KV{Key: "a", Value: "1"})
 	putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "a", Value: "aborted"}}, PID: 7, Txn: true})
@@ -157,7 +157,7 @@ func TestCleanRemovesAbortedRecords(t *testing.T) {
 }
 
 // An open transaction holds compaction back, and a transaction whose marker lies behind what is cleaned counts by it.
-func TestCleanStopsAtTheStableOffset(t *testing.T) {
+func TestCompactionStopsAtLastStableOffset(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(compacting))
 	putAll(t, l, fixture.KV{Key: "a", Value: "1"}, fixture.KV{Key: "a", Value: "2"})
 	if err := makeCleanable(l); err != nil {
@@ -175,7 +175,7 @@ func TestCleanStopsAtTheStableOffset(t *testing.T) {
 	wantSeen(t, l, "3:a=4")
 }
 
-func TestCleanKeepsTheLastBatchOfAProducer(t *testing.T) {
+func TestCompactionKeepsLastBatchOfProducer(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk, with(compacting))
 	putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "a", Value: "1"}}, PID: 7})
@@ -202,7 +202,7 @@ func TestCleanKeepsTheLastBatchOfAProducer(t *testing.T) {
 }
 
 // Records without a key are of a time before the policy was changed.
-func TestCleanDropsRecordsWithoutAKey(t *testing.T) {
+func TestCompactionDropsRecordsWithoutKey(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	putAll(t, l, fixture.KV{Key: "", Value: "1"}, fixture.KV{Key: "a", Value: "1"}, fixture.KV{Key: "", Value: "2"})
 	c := l.Config()
@@ -213,7 +213,7 @@ func TestCleanDropsRecordsWithoutAKey(t *testing.T) {
 }
 
 // A map that is too small for all keys makes several passes, each of which gets further.
-func TestCleanInSeveralPasses(t *testing.T) {
+func TestSmallKeyMapCompactsInSeveralPasses(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(compacting))
 	for i := range 400 {
 		putAll(t, l, fixture.KV{Key: fmt.Sprint(i % 130), Value: fmt.Sprint(i)})
@@ -239,7 +239,7 @@ func TestCleanInSeveralPasses(t *testing.T) {
 	}
 }
 
-func TestWhatIsCleanable(t *testing.T) {
+func TestCleanableRangeRespectsCompactionLag(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(compacting), with(func(c *Config) { c.MinCompactionLag, c.MaxCompactionLag = time.Minute, time.Hour }))
 	putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "a", Value: "1"}}, Time: fixture.T0})
 	if err := makeCleanable(l); err != nil {

@@ -46,7 +46,7 @@ func TestCompactionSyncsTheMarkersThatItReliesOn(t *testing.T) {
 	}
 }
 
-func TestCompactionKeepsTheLastDecisionOfAProducer(t *testing.T) {
+func TestCompactionKeepsLastMarkerOfProducer(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk, with(compacting))
 	for seq := range int32(3) {
@@ -71,7 +71,7 @@ func TestCompactionKeepsTheLastDecisionOfAProducer(t *testing.T) {
 	}
 }
 
-func TestReplaySkipsASnapshotWhoseMarkerWasRemoved(t *testing.T) {
+func TestRecoverySkipsSnapshotWhoseMarkerWasCompacted(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk, with(compacting))
 	putInTxn(t, l, 0)

@@ -57,7 +57,7 @@ var reopenings = map[string]func(*testing.T, vfs.FS, *Log) *Log{
 	},
 }
 
-func TestJumpOfTheEpochForgetsCopiedProducers(t *testing.T) {
+func TestLeaderEpochJumpDropsIngestedProducers(t *testing.T) {
 	for name, reopen := range reopenings {
 		for _, isLeader := range []bool{true, false} {
 			disk := fixture.NewDisk(1)
@@ -83,7 +83,7 @@ func TestJumpOfTheEpochForgetsCopiedProducers(t *testing.T) {
 	}
 }
 
-func TestCoordinatorSeesNoCopiedProducer(t *testing.T) {
+func TestTxnGuardIgnoresIngestedProducers(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	mustIngest(t, l, firstBatchOf(1, 9, 0))
 	err := l.SetEpoch(localEpoch)
@@ -93,7 +93,7 @@ func TestCoordinatorSeesNoCopiedProducer(t *testing.T) {
 }
 
 // Apache Kafka takes the snapshot as it is.
-func TestSnapshotOfAnEndedCopyHasNoCopiedProducer(t *testing.T) {
+func TestSnapshotAfterIngestHasNoIngestedProducers(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
 	mustIngest(t, l, firstBatchOf(1, 0, 0))

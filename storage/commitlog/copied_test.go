@@ -29,7 +29,7 @@ func mustIngest(t *testing.T, l *Log, specs ...fixture.Spec) {
 	l.SetHighWatermark(l.End())
 }
 
-func TestCopiedEpochsStayBelowTheLeaders(t *testing.T) {
+func TestIngestedEpochsMustBeBelowLeaderEpoch(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	mustIngest(t, l, fixture.Spec{Leader: -1}, fixture.Spec{At: 1, Leader: 7}, fixture.Spec{At: 2, Leader: -1})
 	if got := []int32{l.EpochAt(0), l.EpochAt(1), l.EpochAt(2)}; !slices.Equal(got, []int32{0, 7, 7}) {
@@ -44,7 +44,7 @@ func TestCopiedEpochsStayBelowTheLeaders(t *testing.T) {
 	}
 }
 
-func TestCopyKeepsGapsAndLargeBatches(t *testing.T) {
+func TestIngestKeepsOffsetGapsAndLargeBatches(t *testing.T) {
 	for _, first := range []int64{1000, 5 << 30} {
 		disk := fixture.NewDisk(1)
 		l := openTest(t, disk)
@@ -61,9 +61,9 @@ func TestCopyKeepsGapsAndLargeBatches(t *testing.T) {
 	}
 }
 
-// TestClosedCopyForgetsItsProducersForGood replays the log without snapshots, after the marker has
+// TestIngestedProducersStayDroppedAfterCompaction replays the log without snapshots, after the marker has
 // outlived delete.retention.ms. The producer's batch is still there.
-func TestClosedCopyForgetsItsProducersForGood(t *testing.T) {
+func TestIngestedProducersStayDroppedAfterCompaction(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk, with(compacting))
 	first := fixture.KVBatch{PID: 3, Records: []fixture.KV{{Key: "a", Value: "copied"}}}
@@ -92,7 +92,7 @@ func TestClosedCopyForgetsItsProducersForGood(t *testing.T) {
 	}
 }
 
-func TestHeldCopyLosesNeitherRecordsNorCollidingIDs(t *testing.T) {
+func TestSuspendedCleanupKeepsRecordsAndCollidingProducerIDs(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(compacting), with(func(c *Config) {
 		c.Delete, c.RetentionAge, c.RetentionBytes, c.SuspendCleanup, c.KeepProducersBelow = true, time.Hour, 1, true, 2
 	}))
@@ -109,7 +109,7 @@ func TestHeldCopyLosesNeitherRecordsNorCollidingIDs(t *testing.T) {
 	}
 }
 
-func TestRewindHappensOnce(t *testing.T) {
+func TestRewindIsAppliedOnlyOnce(t *testing.T) {
 	created := Rewind{Epoch: ingestEpoch}
 	for name, c := range map[string]struct {
 		rewind    Rewind
@@ -141,7 +141,7 @@ func TestRewindHappensOnce(t *testing.T) {
 	}
 }
 
-func TestRewindSparesLocalRecordsIfItsMarkIsLost(t *testing.T) {
+func TestRewindKeepsLocalRecordsIfMarkFileIsMissing(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	mustAppend(t, l, fixture.Spec{Leader: 10_100})
 	if _, err := l.Rewind(10_100, Rewind{Epoch: ingestEpoch}); err != nil || l.End() != 1 {

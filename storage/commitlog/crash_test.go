@@ -243,7 +243,7 @@ func (h *history) syncDisk(fs vfs.FS) error {
 }
 
 // A log after any number of power cuts is a prefix of what was written, and has all that was synced.
-func TestPowerCutLeavesASyncedPrefix(t *testing.T) {
+func TestPowerLossLeavesASyncedPrefix(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		seed := rapid.Uint64().Draw(t, "seed")
 		runPowerLosses(t, seed, rapid.IntRange(1, 4).Draw(t, "crashes"), rapid.IntRange(1, 60).Draw(t, "steps"))
@@ -251,7 +251,7 @@ func TestPowerCutLeavesASyncedPrefix(t *testing.T) {
 }
 
 // The power cut of this seed takes the last 7 bytes of a marker, in which one bit was set.
-func TestLostSectorWithOneSetBitIsNoDamage(t *testing.T) { runPowerLosses(t, 3774, 1, 12) }
+func TestLostSectorWithOneSetBitIsNotCorruption(t *testing.T) { runPowerLosses(t, 3774, 1, 12) }
 
 type failer interface {
 	Fatalf(string, ...any)

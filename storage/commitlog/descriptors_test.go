@@ -12,7 +12,7 @@ import (
 )
 
 // A reader of many partitions that holds on to what it got leaves files for others, and gets the rest later.
-func TestReadersHoldAShareOfTheFiles(t *testing.T) {
+func TestReadersCannotExhaustFileCache(t *testing.T) {
 	cache := NewFileCache(16)
 	disk := fixture.NewDisk(1)
 	var logs []*Log
@@ -58,7 +58,7 @@ func TestReadersHoldAShareOfTheFiles(t *testing.T) {
 
 // A sync for which a file cannot be opened, as too many are open, has not failed: nothing was asked of the disk. It says
 // so, counts as not done, and the next one does it.
-func TestSyncWithoutADescriptorIsTriedAgain(t *testing.T) {
+func TestSyncIsRetriedAfterRunningOutOfDescriptors(t *testing.T) {
 	failed := 0
 	for n := 1; ; n++ {
 		disk := fixture.NewDisk(uint64(n))
@@ -98,7 +98,7 @@ func TestSyncWithoutADescriptorIsTriedAgain(t *testing.T) {
 }
 
 // Retention for which there is no descriptor is not the disk's failure: it is made up for at the next look.
-func TestRetentionWithoutADescriptorIsTriedAgain(t *testing.T) {
+func TestRetentionIsRetriedAfterRunningOutOfDescriptors(t *testing.T) {
 	failed := 0
 	for n := 1; ; n++ {
 		faulty := vfs.NewFaulty(fixture.NewDisk(uint64(n)))

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestFullCacheOfUnsyncedFilesIsNotSearchedWholeEachTime(t *testing.T) {
+func TestFileCacheEvictionAvoidsRepeatedFullScans(t *testing.T) {
 	const limit = 2000
 	c, visits := NewFileCache(limit), 0
 	for range 2 * limit {

@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
-func TestFrontAgesFutureRecordsAsRetentionDoes(t *testing.T) {
+func TestRetentionEstimateHandlesFutureTimestamps(t *testing.T) {
 	type hours struct{ written, stamped time.Duration } // from now; the retention is 10
 	for name, c := range map[string]struct {
 		segments []hours

@@ -16,7 +16,7 @@ import (
 // The disk is full at whatever moment, for the log or any file beside it: the index, a snapshot, the epochs, the
 // transaction index, a new segment, what compaction writes. Nothing goes offline, what is there is served, a restart on the
 // full disk opens it, and with room again all goes on.
-func TestFullDiskAtAnyMoment(t *testing.T) {
+func TestLogSurvivesFullDiskAtAnyOperation(t *testing.T) {
 	for room := int64(0); room < 9000; room += 151 {
 		for _, crash := range []bool{false, true} {
 			f := &fullDisk{T: t, disk: fixture.NewDisk(uint64(room)), room: room, want: map[int64]string{}}
@@ -169,7 +169,7 @@ func (f *fullDisk) run(crash bool) {
 
 // The scheduler repeats the syncs of logs that count as unsynced. An idle log has no append that
 // would make it so, and its failure would be reported for ever.
-func TestFailedSyncOfAnIdleLogIsDueAgain(t *testing.T) {
+func TestFailedSyncOfIdleLogIsRetried(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
 	mustAppend(t, l, fixture.Spec{})

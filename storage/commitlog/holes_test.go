@@ -13,7 +13,7 @@ import (
 )
 
 // Only the log's size shows the loss, because the segment lay among compacted ones.
-func TestLostSegmentOfACompactedLogLeavesAFillerForGood(t *testing.T) {
+func TestFillerForLostSegmentSurvivesCompaction(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	compacted := func(o *Options) { compacting(&o.Config) }
 	l := openTest(t, disk, compacted)
@@ -55,7 +55,7 @@ func TestHoleLongerThanASegmentIsFilled(t *testing.T) {
 	}
 }
 
-func TestMendedHolesAreForgottenUntilTheNextRepair(t *testing.T) {
+func TestRepairedHolesStayClearedUntilNextRepair(t *testing.T) {
 	disk, holes := fixture.NewDisk(1), mark.Range{From: 2, To: 4}
 	l := openTest(t, disk)
 	for epoch := range int32(2) {

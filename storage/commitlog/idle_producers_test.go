@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
-func TestProducersKeepTheirAgeAndStayForgotten(t *testing.T) {
+func TestProducerAgesAndExpirationSurviveRestart(t *testing.T) {
 	for _, how := range []string{"stop", "kill", "kill after a checkpoint", "truncation"} {
 		t.Run(how, func(t *testing.T) {
 			mem, now := fixture.NewDisk(1), fixture.T0
@@ -61,7 +61,7 @@ func TestProducersKeepTheirAgeAndStayForgotten(t *testing.T) {
 	}
 }
 
-func TestCrashRenewsNoProducerThatHasStopped(t *testing.T) {
+func TestCrashDoesNotDelayExpirationOfIdleProducer(t *testing.T) {
 	mem, later := fixture.NewDisk(1), fixture.T0.Add(2*time.Hour)
 	l := openTest(t, mem)
 	mustAppend(t, l, fixture.Idempotent(0, 0, 1))
@@ -75,7 +75,7 @@ func TestCrashRenewsNoProducerThatHasStopped(t *testing.T) {
 	}
 }
 
-func TestForgottenOffsetStaysBelowEveryRememberedProducer(t *testing.T) {
+func TestDroppedOffsetStaysBelowEveryRemainingProducer(t *testing.T) {
 	mem := fixture.NewDisk(1)
 	l := openTest(t, mem)
 	for id := range int64(6) {

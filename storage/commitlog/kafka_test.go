@@ -30,7 +30,7 @@ func openKafka(t *testing.T, fs vfs.FS, name string, change ...func(*Options)) *
 
 // A directory that Apache Kafka wrote opens after its clean stop and after a crash, with nothing lost or changed, and its
 // indexes, epochs and snapshots are right as they are.
-func TestDirectoriesOfKafkaOpen(t *testing.T) {
+func TestOpensLogsWrittenByKafka(t *testing.T) {
 	for _, clean := range []bool{true, false} {
 		disk := fixture.NewDisk(1)
 		fixture.UnpackKafkaDir(t, disk, "/kafka")
@@ -94,7 +94,7 @@ func TestDirectoriesOfKafkaOpen(t *testing.T) {
 }
 
 // What Kafka leaves after a crash: indexes of 10 MiB that end in zeros, and a preallocated log.
-func TestPreallocatedFilesOfKafka(t *testing.T) {
+func TestOpensFilesPreallocatedByKafka(t *testing.T) {
 	for _, clean := range []bool{false, true} {
 		disk := fixture.NewDisk(1)
 		fixture.UnpackKafkaDir(t, disk, "/kafka")
@@ -122,7 +122,7 @@ func TestPreallocatedFilesOfKafka(t *testing.T) {
 }
 
 // The index bytes are Kafka's: made anew from Kafka's log they are the same.
-func TestIndexesAreKafkas(t *testing.T) {
+func TestIndexFilesMatchKafka(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	fixture.UnpackKafkaDir(t, disk, "/kafka")
 	dirs, _ := disk.ReadDir("/kafka")
@@ -158,7 +158,7 @@ func TestIndexesAreKafkas(t *testing.T) {
 }
 
 // Transactions, and what a snapshot of Kafka's lacks: the batches before the last one.
-func TestSnapshotOfKafkaIsCompletedFromTheLog(t *testing.T) {
+func TestKafkaSnapshotIsBackfilledFromLog(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	fixture.UnpackKafkaDir(t, disk, "/kafka")
 	l := openKafka(t, disk, "txn-0", func(o *Options) { o.CleanShutdown = true })
@@ -183,7 +183,7 @@ func TestSnapshotOfKafkaIsCompletedFromTheLog(t *testing.T) {
 	}
 }
 
-func TestOffsetForTimeIsRecordExact(t *testing.T) {
+func TestOffsetForTimeFindsExactRecord(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	stamps := [][]int64{{100, 200}, {150, 400, 300}, {10, 99, 20}, {500}, {500, 450}}
 	for _, s := range stamps {
@@ -237,7 +237,7 @@ func TestLargestTimestampInOneCompressedBatch(t *testing.T) {
 	}
 }
 
-func TestEndOfEpoch(t *testing.T) {
+func TestEndOffsetForEpoch(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	for range 10 {
 		mustAppend(t, l, fixture.Spec{Leader: 1})

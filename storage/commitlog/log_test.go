@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
-func TestAppendStampsAndReadReturnsTheBytes(t *testing.T) {
+func TestAppendAssignsOffsetsAndReadReturnsBatches(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	var want []batch.Batch
 	for i := range 50 {
@@ -84,7 +84,7 @@ func TestReadBounds(t *testing.T) {
 	}
 }
 
-func TestCleanCloseOpensLazily(t *testing.T) {
+func TestLogIsLoadedLazilyAfterCleanShutdown(t *testing.T) {
 	mem := fixture.NewDisk(1)
 	l := openTest(t, mem)
 	for range 40 {

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
-func TestNewerBatchShowsThePreviousRewindIfItsMarkIsLost(t *testing.T) {
+func TestPreviousRewindIsInferredFromBatchIfMarkFileIsMissing(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	for range 2 {
 		mustAppend(t, l, fixture.Spec{Leader: localEpoch})
@@ -20,7 +20,7 @@ func TestNewerBatchShowsThePreviousRewindIfItsMarkIsLost(t *testing.T) {
 	}
 }
 
-func TestTieredLogKeepsItsStartWithoutKarstsOwnFiles(t *testing.T) {
+func TestTieredLogKeepsLogStartWithoutMarkFiles(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
 	for range 5 {

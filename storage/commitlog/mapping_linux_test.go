@@ -72,7 +72,7 @@ func guardedCopy(mapped []byte) (content []byte) {
 	return content
 }
 
-func TestMappedBytesLastUntilTheirSliceEnds(t *testing.T) {
+func TestMappedBytesStayValidWhileSliceIsHeld(t *testing.T) {
 	for name, change := range map[string]func(*testing.T, *Log) error{
 		"truncation": func(t *testing.T, l *Log) error {
 			err := l.TruncateTo(fixture.AnyEpoch, 1)
@@ -200,7 +200,7 @@ func TestFileOutgrowsItsMapping(t *testing.T) {
 	}
 }
 
-func TestNoMappingWhereItIsRefusedOrAddressesAreScarce(t *testing.T) {
+func TestNoMappingIfMmapFailsOrAddressSpaceIsLimited(t *testing.T) {
 	dir, cache := t.TempDir(), NewFileCache(8)
 	unmappable := sparseFile(t, cache, filepath.Join(dir, "a.log"), 1<<20, os.O_WRONLY)
 	sound := sparseFile(t, cache, filepath.Join(dir, "b.log"), 1<<20, os.O_RDWR)
@@ -227,7 +227,7 @@ func TestNoMappingWhereItIsRefusedOrAddressesAreScarce(t *testing.T) {
 	}
 }
 
-func TestReadersShareMappingsThatEnd(t *testing.T) {
+func TestMappingsCanBeRetiredUnderConcurrentReaders(t *testing.T) {
 	l := onDisk(t)
 	mustAppend(t, l, fixture.Spec{Size: 3000})
 	whole, want := readFrom(t, l, 0)
@@ -308,7 +308,7 @@ func TestTLSReadsTheMapping(t *testing.T) {
 	}
 }
 
-func TestFileIsCutUnderATLSReader(t *testing.T) {
+func TestFileTruncatedDuringTLSWrite(t *testing.T) {
 	for name, size := range map[string]int64{"in the piece that is being sent": 256 << 10, "later": 768 << 10} {
 		_, s, want := largeSlice(t)
 		got, err := overTLS(t, s, func() { _ = s.file.v.Truncate(size) })
@@ -319,7 +319,7 @@ func TestFileIsCutUnderATLSReader(t *testing.T) {
 }
 
 // A pipe copies on its reader's goroutine, where a fault would end the process.
-func TestOtherWritersGetNoMappedBytes(t *testing.T) {
+func TestNonTLSWritersDoNotReceiveMappedBytes(t *testing.T) {
 	l, s, _ := largeSlice(t)
 	if _, err := s.WriteTo(io.Discard); err != nil || l.dir().cache.maps.open.Load() != 0 {
 		t.Errorf("%d mappings, %v", l.dir().cache.maps.open.Load(), err)

@@ -217,7 +217,7 @@ func TestLogEqualsItsModel(t *testing.T) {
 	})
 }
 
-func TestLateCopyOfAnOldAnswerChangesNothing(t *testing.T) {
+func TestDuplicateFetchResponseIsRejected(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	var first []byte
 	for i := range 2 {
@@ -235,7 +235,7 @@ func TestLateCopyOfAnOldAnswerChangesNothing(t *testing.T) {
 	}
 }
 
-func TestCopyRefusesDamageAndOldEpochs(t *testing.T) {
+func TestFollowerRejectsCorruptBatchesAndStaleEpochs(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	good := fixture.Spec{Leader: 5}.Build()
 	bad := fixture.Spec{At: 1, Leader: 5, Size: 10}.Build()
@@ -252,7 +252,7 @@ func TestCopyRefusesDamageAndOldEpochs(t *testing.T) {
 }
 
 // A follower of a compacted topic may get a batch that lies more than 2^31 offsets behind the last one.
-func TestOffsetsFarApartGoToAnotherSegment(t *testing.T) {
+func TestLargeOffsetGapRollsSegment(t *testing.T) {
 	far := int64(1<<31 + 10)
 	mem := fixture.NewDisk(1)
 	compact := with(func(c *Config) { c.Compact = true })

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestReplayGetsWhatItIsAllowed(t *testing.T) {
+func TestUncachedReadRespectsReplayLimit(t *testing.T) {
 	const mib = 1 << 20
 	for name, c := range map[string]struct {
 		evicted     []int

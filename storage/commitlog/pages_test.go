@@ -111,7 +111,7 @@ func (r *pageCacheFixture) evictedUpTo(least, most int) {
 	}
 }
 
-func TestWindowEvictsItsOldestBytes(t *testing.T) {
+func TestCacheWindowEvictsOldestBytes(t *testing.T) {
 	r := newPageCacheFixture(t, 5)
 	r.write(12)
 	if n := r.w.Evict(8 << 20); n != 7<<20 { // a whole segment, and a whole unit of the next
@@ -159,7 +159,7 @@ func TestRecordsThatReplaceTruncatedOnesAreNotEvictedBeforeTheirSync(t *testing.
 }
 
 // Pages stay for followers, active readers, uploads and slow logs.
-func TestWindowKeepsWhatOthersAreGoingToRead(t *testing.T) {
+func TestCacheWindowKeepsPagesThatReadersNeed(t *testing.T) {
 	configured := func(change func(*Config)) func(*pageCacheFixture) {
 		return func(r *pageCacheFixture) {
 			r.write(6)
@@ -192,7 +192,7 @@ func TestWindowKeepsWhatOthersAreGoingToRead(t *testing.T) {
 	}
 }
 
-func TestWindowWaitsForAConsumerThatStopped(t *testing.T) {
+func TestCacheWindowKeepsPagesForPausedConsumer(t *testing.T) {
 	r := newPageCacheFixture(t, 4)
 	r.write(14)
 	for offset := range int64(6) { // two readers in step, across a roll; one repeats its reads
@@ -208,7 +208,7 @@ func TestWindowWaitsForAConsumerThatStopped(t *testing.T) {
 	r.evictsTo(11)
 }
 
-func TestDeadFollowerHoldsNoPages(t *testing.T) {
+func TestInactiveFollowerDoesNotPreventEviction(t *testing.T) {
 	r := newPageCacheFixture(t, 64)
 	r.write(9)
 	r.reader = FollowerReader(2)
@@ -218,7 +218,7 @@ func TestDeadFollowerHoldsNoPages(t *testing.T) {
 	r.evictsTo(9)
 }
 
-func TestSlowestOfManyReadersIsFollowed(t *testing.T) {
+func TestEvictionTracksSlowestOfManyReaders(t *testing.T) {
 	r := newPageCacheFixture(t, 64)
 	r.write(2*maxTrackedReaders + 8)
 	for offset := r.l.End() - 1; offset >= 3; offset -= 2 {
@@ -289,7 +289,7 @@ func (c *breakingSocket) Write(p []byte) (int, error) {
 	return c.Buffer.Write(p)
 }
 
-func TestColdReaderGetsTheSameBytes(t *testing.T) {
+func TestUncachedReadReturnsSameBytes(t *testing.T) {
 	r := newPageCacheFixture(t, 64)
 	r.write(20)
 	for _, cold := range []bool{false, true} {

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestKeptPathsStayAsTheyWere(t *testing.T) {
+func TestPathStorePreservesStoredPaths(t *testing.T) {
 	var store pathStore
 	path := func(i int) string { return strings.Repeat("/"+strconv.Itoa(i), i) } // up to twice a block
 	var kept []string

@@ -24,7 +24,7 @@ func preallocated(o *Options) {
 
 // A sync makes the zeros of a preallocated file durable, and then the next append rolls: a power cut must not bring them
 // back into the middle of the log, where the recovery point says that nothing needs to be looked at.
-func TestZerosDoNotComeBackIntoAClosedSegment(t *testing.T) {
+func TestPowerLossDoesNotRestorePaddingOfClosedSegment(t *testing.T) {
 	for seed := range uint64(20) {
 		disk := fixture.NewDisk(seed)
 		l := openTest(t, disk, preallocated)
@@ -52,7 +52,7 @@ func TestZerosDoNotComeBackIntoAClosedSegment(t *testing.T) {
 }
 
 // After a kill the zeros are cut off without a word.
-func TestZerosAfterAKillAreNoDamage(t *testing.T) {
+func TestPaddingAfterKillIsNotCorruption(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk, preallocated)
 	for l.Size() < 8<<10 {
@@ -132,7 +132,7 @@ func runPadded(h *history, l *Log, r *rand.Rand) (err error) {
 	return err
 }
 
-func TestFlippedBitBeforePaddingIsDamage(t *testing.T) {
+func TestFlippedBitBeforePaddingIsCorruption(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
 	l.SetPadding(1024)
@@ -155,7 +155,7 @@ func TestTransactionIndexOfALostSegmentIsRemoved(t *testing.T) {
 	}
 }
 
-func TestRollLeavesNoZerosBehind(t *testing.T) {
+func TestRollRemovesPadding(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
 	l.SetPadding(1024)
@@ -167,7 +167,7 @@ func TestRollLeavesNoZerosBehind(t *testing.T) {
 	}
 }
 
-func TestWalkFileBesideAppendsIntoThePadding(t *testing.T) {
+func TestWalkFileToleratesConcurrentAppendsIntoPadding(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk, with(func(c *Config) { c.SegmentBytes = 1 << 20 }))
 	l.SetPadding(pageSize)
@@ -195,7 +195,7 @@ type compressingFile struct{ vfs.File }
 
 func (compressingFile) PreallocationHelps() bool { return false }
 
-func TestSpaceIsReservedOnlyWhereThatGains(t *testing.T) {
+func TestBlocksAreReservedOnlyIfFileSystemBenefits(t *testing.T) {
 	for disk, want := range map[vfs.FS]bool{fixture.NewDisk(1): true, compressingDisk{fixture.NewDisk(1)}: false} {
 		l := openTest(t, disk, with(func(c *Config) { c.SegmentBytes = 1 << 30 }))
 		mustAppend(t, l, fixture.Spec{Size: reserveFrom})

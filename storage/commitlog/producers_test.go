@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-func TestSequences(t *testing.T) {
+func TestProducerSequenceValidation(t *testing.T) {
 	type step struct {
 		s     fixture.Spec
 		first int64 // of the answer; -1: refused
@@ -85,7 +85,7 @@ func TestSequences(t *testing.T) {
 	}
 }
 
-func TestProducersExpireByTimeAlone(t *testing.T) {
+func TestProducersExpireByWallClock(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(func(c *Config) { c.ProducerExpiry = time.Hour }))
 	mustAppend(t, l, fixture.Idempotent(0, 0, 2)) // its timestamps lie far from the clock, which does not count
 	if err := l.ApplyRetention(fixture.T0.Add(time.Hour)); err != nil {
@@ -101,7 +101,7 @@ func TestProducersExpireByTimeAlone(t *testing.T) {
 	mustAppend(t, l, fixture.Idempotent(0, 9, 1))
 }
 
-func TestDeletingItsDataDoesNotForgetAProducer(t *testing.T) {
+func TestRetentionDoesNotDropProducerState(t *testing.T) {
 	mem := fixture.NewDisk(1)
 	l := openTest(t, mem)
 	mustAppend(t, l, fixture.Idempotent(0, 0, 2))
@@ -127,7 +127,7 @@ func TestDeletingItsDataDoesNotForgetAProducer(t *testing.T) {
 	}
 }
 
-func TestProducersAreBounded(t *testing.T) {
+func TestProducerCountIsBounded(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(func(c *Config) { c.MaxProducers = 100 }))
 	mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: 9999}))
 	for i := range 1000 {
@@ -218,7 +218,7 @@ func TestTransactionRules(t *testing.T) {
 
 // A mix of transactions in several segments reads the same after a crash, a clean restart, a cut, and with every
 // transaction index damaged.
-func TestAbortedSurviveRestartsAndDamage(t *testing.T) {
+func TestAbortedTxnsSurviveRestartsAndIndexCorruption(t *testing.T) {
 	mem := fixture.NewDisk(1)
 	l := openTest(t, mem)
 	for i := range 60 {
@@ -270,7 +270,7 @@ func TestAbortedSurviveRestartsAndDamage(t *testing.T) {
 
 // A process is killed before it syncs the second entry of a transaction index. The next one counts what it finds there as
 // recovered, so it makes it durable: the power cut after that must not turn aborted records into committed ones.
-func TestRecoveryMakesAbortedDurable(t *testing.T) {
+func TestRecoverySyncsTransactionIndex(t *testing.T) {
 	mem := fixture.NewDisk(1)
 	l := openTest(t, mem)
 	for i := range int32(8) {
@@ -298,7 +298,7 @@ func TestRecoveryMakesAbortedDurable(t *testing.T) {
 }
 
 // The same where the process goes on, with a segment that was cut behind what was not synced.
-func TestCutKeepsAbortedToBeSynced(t *testing.T) {
+func TestTransactionIndexIsSyncedAfterTruncation(t *testing.T) {
 	mem := fixture.NewDisk(1)
 	l := openTest(t, mem)
 	for i := range int32(2) {

@@ -8,7 +8,7 @@ import (
 )
 
 // A reader loads the segment's size before it searches the index. Appends in between leave entries beyond its limit.
-func TestSearchOvertakenByAppendsDoesNotScanTheSegment(t *testing.T) {
+func TestSearchDuringAppendsDoesNotScanSegment(t *testing.T) {
 	disk := vfs.NewFaulty(fixture.NewDisk(1))
 	l := openTest(t, disk, with(func(c *Config) { c.SegmentBytes = 1 << 30 }))
 	for range 500 {

@@ -32,7 +32,7 @@ func onDisk(t testing.TB, change ...func(*Options)) *Log {
 
 // Readers go on while the log is appended to, synced, cut and trimmed, on the real disk. They see whole, right batches or
 // a refusal, never half a cut.
-func TestReadersDuringCutsAndDeletions(t *testing.T) {
+func TestReadsDuringTruncationAndDeletion(t *testing.T) {
 	testkit.Slow(t)
 	l := onDisk(t, with(func(c *Config) { c.FileDeleteDelay = 0 }), func(o *Options) { o.Cache = NewFileCache(8) })
 	stop := make(chan struct{})
@@ -63,7 +63,7 @@ func TestReadersDuringCutsAndDeletions(t *testing.T) {
 }
 
 // A reader has listed the segments, and then the log restarts below them.
-func TestOffsetBelowATruncatedLogIsNotCalledArchived(t *testing.T) {
+func TestOffsetBelowTruncatedLogIsNotReportedAsArchived(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	if err := l.TruncateFully(fixture.AnyEpoch, 100); err != nil {
 		t.Fatal(err)
@@ -126,7 +126,7 @@ func readUntil(t *testing.T, l *Log, stop chan struct{}) {
 }
 
 // A slice reads what was there when it was made, whatever is cut or deleted meanwhile.
-func TestSliceOutlivesCutAndDeletion(t *testing.T) {
+func TestSliceSurvivesTruncationAndDeletion(t *testing.T) {
 	l := onDisk(t, with(func(c *Config) { c.FileDeleteDelay = 0 }))
 	for range 60 {
 		mustAppend(t, l, fixture.Spec{Size: 200})
@@ -165,7 +165,7 @@ func TestSliceOutlivesCutAndDeletion(t *testing.T) {
 }
 
 // A search that has an index mapped goes on in it while the segment is cut so short that nothing of the index is left.
-func TestMappedIndexOutlivesACut(t *testing.T) {
+func TestMappedIndexSurvivesTruncation(t *testing.T) {
 	l := onDisk(t)
 	for len(l.segments.all()) < 2 {
 		mustAppend(t, l, fixture.Spec{Size: 200})
@@ -208,7 +208,7 @@ func TestMappedIndexOutlivesACut(t *testing.T) {
 }
 
 // Who loads the index of a segment for the first time while it is cut away leaves no files under its name.
-func TestNoIndexFilesOfARetiredSegment(t *testing.T) {
+func TestReaderWritesNoIndexFilesForRemovedSegment(t *testing.T) {
 	l := onDisk(t)
 	for len(l.segments.all()) < 3 {
 		mustAppend(t, l, fixture.Spec{Size: 200})
@@ -240,7 +240,7 @@ func TestNoIndexFilesOfARetiredSegment(t *testing.T) {
 }
 
 // Nor one that found its transaction index damaged.
-func TestNoTransactionIndexOfARetiredSegment(t *testing.T) {
+func TestReaderWritesNoTransactionIndexForRemovedSegment(t *testing.T) {
 	l := onDisk(t)
 	for len(l.segments.all()) < 3 {
 		mustAppend(t, l, fixture.Spec{Size: 200})
@@ -278,7 +278,7 @@ func tcpPair(t testing.TB) (client, server *net.TCPConn) {
 	return c.(*net.TCPConn), s.(*net.TCPConn)
 }
 
-func TestSliceToASocket(t *testing.T) {
+func TestSliceWritesToSocket(t *testing.T) {
 	l := onDisk(t, with(func(c *Config) { c.SegmentBytes = 64 << 20 }))
 	for range 40 {
 		mustAppend(t, l, fixture.Spec{Size: 100_000})
@@ -332,7 +332,7 @@ func TestShortFileIsAnError(t *testing.T) {
 }
 
 // Ten logs with ten segments each run with eight files open, and lose nothing.
-func TestFewDescriptorsForManySegments(t *testing.T) {
+func TestManySegmentsWorkWithFewDescriptors(t *testing.T) {
 	cache := NewFileCache(8)
 	disk := fixture.NewDisk(1)
 	var logs []*Log
@@ -366,7 +366,7 @@ func TestFewDescriptorsForManySegments(t *testing.T) {
 }
 
 // What is done to the disk, step by step: a lost sync would be a difference here.
-func TestOperationsOnDisk(t *testing.T) {
+func TestExactSequenceOfDiskOperations(t *testing.T) {
 	faulty := vfs.NewFaulty(fixture.NewDisk(1))
 	l := openTest(t, faulty)
 	faulty.Record(vfs.MutatingKinds()...)

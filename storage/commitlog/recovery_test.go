@@ -11,7 +11,7 @@ import (
 
 // Recovery truncates only writes that the last stop can have torn; missing files are damage; any
 // doubt marks the logs as incomplete.
-func TestWhatRecoveryMayCut(t *testing.T) {
+func TestRecoveryTruncatesOnlyTornWrites(t *testing.T) {
 	size := len(fixture.Spec{Size: 3000}.Build()) // five batches; the second spans the first page border, the last the third
 	zero := func(from, to int) func([]byte) []byte {
 		return func(p []byte) []byte { clear(p[from:to]); return p }

@@ -46,7 +46,7 @@ func replicateLog(t *testing.T, follower, leader *Log) {
 	follower.SetHighWatermark(leader.HighWatermark())
 }
 
-func TestRemovalsNameTheHighestTombstoneOrMarker(t *testing.T) {
+func TestRemovalOffsetTracksHighestRemovedTombstoneOrMarker(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(compacting))
 	putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{kv("a", "1")}, PID: 7, Txn: true})
 	endTxnOf(t, l, 7, true) // 1
@@ -116,7 +116,7 @@ func TestRemovalIsRecordedBeforeItIsDurable(t *testing.T) {
 }
 
 // Earlier releases delete the file when they load the log. Kafka leaves it, and the log is then not tracked.
-func TestRemovalsOfOtherProgramsAreEstimated(t *testing.T) {
+func TestRemovalOffsetIsEstimatedAfterForeignCompaction(t *testing.T) {
 	for _, c := range []struct {
 		name           string
 		deleted, kafka bool
@@ -143,7 +143,7 @@ func TestRemovalsOfOtherProgramsAreEstimated(t *testing.T) {
 	}
 }
 
-func TestInheritedRemovalsSurviveAPowerCutAndAMove(t *testing.T) {
+func TestInheritedRemovalOffsetSurvivesPowerLossAndMove(t *testing.T) {
 	leader := openTest(t, fixture.NewDisk(1), with(compacting))
 	putAll(t, leader, kv("k", "v"), kv("k", ""))
 	compactAfter(t, leader, 0)
@@ -172,7 +172,7 @@ func TestInheritedRemovalsSurviveAPowerCutAndAMove(t *testing.T) {
 	wantRemovedBelow(t, l, 2)
 }
 
-func TestRemovalsNeverCoverNewRecords(t *testing.T) {
+func TestRemovalOffsetNeverCoversNewRecords(t *testing.T) {
 	for name, end := range map[string]func(*Log) error{
 		"elected while copying": func(*Log) error { return nil },
 		"truncated":             func(l *Log) error { return l.TruncateTo(0, 1) },
@@ -187,7 +187,7 @@ func TestRemovalsNeverCoverNewRecords(t *testing.T) {
 	}
 }
 
-func TestCopyOfACompactedLogKnowsWhereEpochsEnd(t *testing.T) {
+func TestReplicaOfCompactedLogHasCorrectEpochEndOffsets(t *testing.T) {
 	leader := openTest(t, fixture.NewDisk(1), with(compacting))
 	for i, key := range []string{"a", "k", "k", "k", "k"} {
 		b := fixture.KVBatch{Records: []fixture.KV{kv(key, "v")}}.Build()

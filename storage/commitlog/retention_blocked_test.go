@@ -9,7 +9,7 @@ import (
 )
 
 // What keeps a log larger than its settings ask for is named, with how much it is and when it ends.
-func TestWhatHoldsALog(t *testing.T) {
+func TestCleanupBlockerReportsReasonAndSize(t *testing.T) {
 	const day = 24 * time.Hour
 	fill := func(t *testing.T, l *Log, n int, stamp time.Time) {
 		for range n {
@@ -87,7 +87,7 @@ func TestWhatHoldsALog(t *testing.T) {
 	}
 }
 
-func TestAClockInDoubtIsNotBlamedOnTimestamps(t *testing.T) {
+func TestLaggingRetentionClockIsNotReportedAsTimestampBlocker(t *testing.T) {
 	wall := time.Now().Add(9 * time.Hour)
 	l := openTest(t, fixture.NewDisk(1), with(func(c *Config) { c.RetentionAge = time.Second }),
 		func(o *Options) { o.Wall = func() time.Time { return wall } })

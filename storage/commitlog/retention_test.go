@@ -99,7 +99,7 @@ func TestRetention(t *testing.T) {
 	}
 }
 
-func TestFilesGoAfterTheirDelay(t *testing.T) {
+func TestDeletedFilesAreUnlinkedAfterDelay(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk, with(func(c *Config) { c.RetentionBytes, c.FileDeleteDelay = 0, time.Minute }))
 	for range 10 {
@@ -130,7 +130,7 @@ func TestFilesGoAfterTheirDelay(t *testing.T) {
 	}
 }
 
-func TestRolls(t *testing.T) {
+func TestSegmentRolling(t *testing.T) {
 	tests := []struct {
 		name   string
 		config func(*Config)
@@ -175,7 +175,7 @@ func TestRolls(t *testing.T) {
 
 // What is written beside the batches finds no room. That takes nothing offline: the batches are read, the recovery point
 // waits, and a crash costs nothing.
-func TestFullDiskForTheEpochFile(t *testing.T) {
+func TestFullDiskDuringEpochFileWriteKeepsLogOnline(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
 	mustAppend(t, l, fixture.Spec{})
@@ -222,7 +222,7 @@ func TestFullDiskForTheEpochFile(t *testing.T) {
 
 // The disk fills up under an append. The batch is refused and gone; when there is room again the log goes on, without a
 // restart, and nothing is lost or there twice.
-func TestFullDisk(t *testing.T) {
+func TestAppendFailsOnFullDiskAndResumes(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
 	mustAppend(t, l, fixture.Spec{Size: 1000})
@@ -242,7 +242,7 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
-func TestReserveRefusesAppends(t *testing.T) {
+func TestAppendsAreRejectedAtDiskReserve(t *testing.T) {
 	space := new(DiskSpace)
 	l := openTest(t, fixture.NewDisk(1), func(o *Options) { o.Space = space })
 	mustAppend(t, l, fixture.Idempotent(0, 0, 1))
@@ -269,7 +269,7 @@ func TestReserveRefusesAppends(t *testing.T) {
 
 // A sync fails once: everything is refused from then on, the owner of the directory is told once, and no second sync
 // is tried, which would succeed.
-func TestFailedSyncIsFinal(t *testing.T) {
+func TestFailedSyncIsNeverRetried(t *testing.T) {
 	faulty := vfs.NewFaulty(fixture.NewDisk(1))
 	var reported []error
 	synced := int64(-1)
@@ -360,7 +360,7 @@ func TestSegmentTooSmall(t *testing.T) {
 	}
 }
 
-func TestRetentionSparesARecordAppendedMeanwhile(t *testing.T) {
+func TestRetentionKeepsConcurrentlyAppendedRecord(t *testing.T) {
 	disk := vfs.NewFaulty(fixture.NewDisk(1))
 	l := openTest(t, disk, with(func(c *Config) { c.RetentionAge = time.Hour }))
 	mustAppend(t, l, fixture.Spec{Time: -1}) // without a timestamp retention asks for the file's age

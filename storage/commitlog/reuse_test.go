@@ -47,7 +47,7 @@ func scanSegmentBytes(file []byte) (batches []string, err error) {
 	return batches, nil
 }
 
-func TestReusedScanKeepsNothing(t *testing.T) {
+func TestPooledScanRetainsNoState(t *testing.T) {
 	reuse.Check(t, genSegmentBytes, func() func([]byte) ([]string, error) {
 		reuse.EmptyPools()
 		return scanSegmentBytes

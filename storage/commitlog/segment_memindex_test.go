@@ -9,7 +9,7 @@ import (
 )
 
 // What a reader has seen of an array stays as it is while the array grows.
-func TestReadersOfAGrowingArray(t *testing.T) {
+func TestAppendOnlyViewsAreStableWhileArrayGrows(t *testing.T) {
 	var a appendOnly[int]
 	done := make(chan struct{})
 	go func() {
@@ -29,7 +29,7 @@ func TestReadersOfAGrowingArray(t *testing.T) {
 }
 
 // Batches of 100 records and 100287 bytes, as Apache Kafka 4.4 indexed them.
-func TestIndexEntriesOfKafka(t *testing.T) {
+func TestIndexEntriesMatchKafka(t *testing.T) {
 	x := newMemIndex()
 	x.add(99, 0, 100287, 0x18bcfe56be8-100, 4096)
 	x.add(199, 100287, 100287, 0x18bcfe56be8, 4096)

@@ -51,7 +51,7 @@ func TestSearchByTimeReadsOnlyTheEndsOfOlderIndexes(t *testing.T) {
 }
 
 // The files keep their modification times, and so their seals.
-func TestSearchByTimeSurvivesWrongEndsOfIndexes(t *testing.T) {
+func TestSearchByTimeToleratesCorruptLastIndexEntries(t *testing.T) {
 	other, _ := closedSegment(t, func(i int64) int64 { return i / 2 })
 	for name, shape := range timeShapes {
 		disk, e := closedSegment(t, shape.after)

@@ -60,7 +60,7 @@ func only(at, value int64) func(int64) int64 {
 	}
 }
 
-func TestFirstReadDoesNotWalkTheSegment(t *testing.T) {
+func TestFirstReadDoesNotScanSegment(t *testing.T) {
 	none := -1 - fixture.T0.UnixMilli()
 	for name, c := range map[string]struct {
 		after   func(int64) int64
@@ -96,7 +96,7 @@ func TestFirstReadDoesNotWalkTheSegment(t *testing.T) {
 
 // The entry that is lost is the only sign of the largest timestamp. The file keeps its time, as it
 // may after a power cut.
-func TestTimeIndexThatLostItsEndIsNotTrusted(t *testing.T) {
+func TestTruncatedTimeIndexIsNotTrusted(t *testing.T) {
 	for _, rolled := range []bool{false, true} {
 		for _, kept := range []int{0, files.TimeEntrySize, files.TimeEntrySize + 5} {
 			for _, clean := range []bool{true, false} {
@@ -131,7 +131,7 @@ func TestTimeIndexThatLostItsEndIsNotTrusted(t *testing.T) {
 }
 
 // Kafka and earlier releases leave no seal.
-func TestSegmentWithoutASealIsWalkedOnce(t *testing.T) {
+func TestSegmentWithoutIndexChecksumIsScannedOnce(t *testing.T) {
 	disk := vfs.NewFaulty(fixture.NewDisk(1))
 	l := openTest(t, disk, largeSegments)
 	fillWithTimes(t, l, only(0, 5000))
@@ -146,7 +146,7 @@ func TestSegmentWithoutASealIsWalkedOnce(t *testing.T) {
 	}
 }
 
-func TestCompactedSegmentIsNotWalked(t *testing.T) {
+func TestCompactedSegmentIsNotScannedOnFirstRead(t *testing.T) {
 	disk := vfs.NewFaulty(fixture.NewDisk(1))
 	l := openTest(t, disk, with(compacting), largeSegments)
 	for i := range sealBatches {

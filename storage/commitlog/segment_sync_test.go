@@ -36,7 +36,7 @@ func (w wholeSyncsOnly) OpenFile(name string, flag int, perm fs.FileMode) (vfs.F
 
 func (wholeSyncFile) SyncPrefix(int64) (bool, error) { return false, nil }
 
-func TestSyncInStepsSurvivesAPowerCut(t *testing.T) {
+func TestIncrementalSyncSurvivesPowerLoss(t *testing.T) {
 	for name, c := range map[string]struct {
 		bytes, steps int // steps are write-backs and syncs
 		change       func(*Options)
@@ -76,7 +76,7 @@ func TestSyncInStepsSurvivesAPowerCut(t *testing.T) {
 	}
 }
 
-func TestSyncOfAPrefixSurvivesAPowerCut(t *testing.T) {
+func TestPrefixSyncSurvivesPowerLoss(t *testing.T) {
 	for seed := range uint64(10) {
 		mem := fixture.NewDisk(seed)
 		disk := vfs.NewFaulty(mem)
@@ -96,7 +96,7 @@ func TestSyncOfAPrefixSurvivesAPowerCut(t *testing.T) {
 	}
 }
 
-func TestFailedStepTakesTheLogOffline(t *testing.T) {
+func TestFailedIncrementalSyncTakesLogOffline(t *testing.T) {
 	for failing := range 5 + 4 {
 		disk, left := vfs.NewFaulty(fixture.NewDisk(1)), failing
 		l := openTest(t, disk, inSteps)

@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
-func TestEachPurposeHasItsPartOfTheReserve(t *testing.T) {
+func TestDiskReserveIsDividedByWritePurpose(t *testing.T) {
 	data := fixture.Spec{}.Build
 	marker := fixture.EndTxn(1, 0, true, 1)
 	marker.SetBaseOffset(1)
@@ -43,7 +43,7 @@ func TestEachPurposeHasItsPartOfTheReserve(t *testing.T) {
 	}
 }
 
-func TestSegmentsAreSmallBesideDiskAndRetention(t *testing.T) {
+func TestSegmentSizeIsCappedByDiskSizeAndRetention(t *testing.T) {
 	for _, c := range []struct{ setting, retention, disk, log, want int64 }{ // MiB
 		{1024, -1, 0, 0, 1024},
 		{1024, -1, 4 << 20, 0, 1024},
@@ -69,7 +69,7 @@ func largeValues(n int, key func(i int) string) (records []fixture.KV) {
 	return records
 }
 
-func TestCompactionWritesNothingIfNothingGoes(t *testing.T) {
+func TestCompactionWritesNothingIfNothingIsRemoved(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(compacting), with(func(c *Config) { c.SegmentBytes = 1 << 20 }))
 	putAll(t, l, largeValues(600, func(i int) string { return fmt.Sprint(i) })...)
 	if stats := cleanLogAt(t, l, fixture.T0); stats.Written > 0 || stats.To != 600 {
@@ -79,7 +79,7 @@ func TestCompactionWritesNothingIfNothingGoes(t *testing.T) {
 
 // The first segment is too large to be rewritten. The garbage behind it goes all the same, but not
 // the tombstone for one of its records.
-func TestCompactionPassesOverWhatDoesNotFit(t *testing.T) {
+func TestCompactionSkipsSegmentsThatDoNotFitOnDisk(t *testing.T) {
 	disk, space := fixture.NewDisk(1), new(DiskSpace)
 	l := openTest(t, disk, with(compacting), func(o *Options) { o.Space, o.Config.SegmentBytes = space, 1<<20 })
 	putAll(t, l, largeValues(200, func(i int) string { return fmt.Sprint(i) })...)
@@ -107,7 +107,7 @@ func TestCompactionPassesOverWhatDoesNotFit(t *testing.T) {
 	}
 }
 
-func TestOnlyAHurriedDiskMakesCompactionDue(t *testing.T) {
+func TestCompactionRunsEarlyOnlyIfDiskIsRunningOutOfSpace(t *testing.T) {
 	for name, c := range map[string]struct {
 		freeMiB, writtenMiB int
 		ago                 time.Duration

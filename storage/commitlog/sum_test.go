@@ -10,7 +10,7 @@ import (
 
 // Ranges are compared by their sums wherever segments begin and end: a copy has the same, one bit of a checksum that is
 // another makes another, and what compaction went over counts as nothing to compare.
-func TestSumsOfRanges(t *testing.T) {
+func TestRangeChecksumsCompareReplicas(t *testing.T) {
 	fill := func(l *Log, n int, odd int) {
 		for i := range n {
 			s := fixture.Spec{Size: 300, N: 1 + i%3}
@@ -57,7 +57,7 @@ func TestSumsOfRanges(t *testing.T) {
 }
 
 // A sum over what compaction has thinned out says that it is not whole.
-func TestSumOfACompactedRangeIsNotWhole(t *testing.T) {
+func TestChecksumOfCompactedRangeIsNotComparable(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(func(c *Config) { c.Compact, c.Delete, c.MinDirtyRatio = true, false, 0 }))
 	for range 30 {
 		mustAppend(t, l, fixture.Spec{Size: 500})

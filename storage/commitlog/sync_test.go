@@ -15,7 +15,7 @@ import (
 
 // An append starts during a sync, and its write lands after that sync has passed the file. The next sync must not take the
 // file for clean.
-func TestWriteOvertakenByASyncIsSyncedByTheNext(t *testing.T) {
+func TestWriteDuringSyncIsCoveredByNextSync(t *testing.T) {
 	for _, suffix := range []string{files.SuffixLog, files.SuffixTxn} {
 		t.Run(suffix, func(t *testing.T) {
 			for seed := range uint64(10) {
@@ -78,7 +78,7 @@ func TestSyncThatRanOutOfDescriptorsIsCompletedByTheNext(t *testing.T) {
 	}
 }
 
-func TestSyncFailsWhenAnEvictionTookItsError(t *testing.T) {
+func TestSyncReportsWriteBackErrorSeenByEviction(t *testing.T) {
 	disk := vfs.NewFaulty(fixture.NewDisk(1))
 	l := openTest(t, disk)
 	mustAppend(t, l, fixture.Spec{})

@@ -40,7 +40,7 @@ func keyValueLog(t *testing.T, deletion, last string, commit bool) *Log {
 	return l
 }
 
-func TestTableDependsOnWhatConsumersSeeAndNotOnCompaction(t *testing.T) {
+func TestKeyValueChecksumIsIndependentOfCompaction(t *testing.T) {
 	l := keyValueLog(t, "", "v", false)
 	all := KeyValuePart{To: l.End(), Parts: 1}
 	before := openView(t, l)
@@ -76,7 +76,7 @@ func TestTableDependsOnWhatConsumersSeeAndNotOnCompaction(t *testing.T) {
 	}
 }
 
-func TestLargeTableIsSummedInParts(t *testing.T) {
+func TestLargeKeyValueViewIsChecksummedInParts(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(compacting))
 	for i := range 500 {
 		putAll(t, l, kv(fmt.Sprint(i), "v"))

@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
-func TestTruncationAtTheEndOvertakenByAnAppend(t *testing.T) {
+func TestTruncationAtLogEndHandlesConcurrentAppend(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	mustAppend(t, l, fixture.Spec{})
 	c, err := l.truncator.findTruncationPoint(1)

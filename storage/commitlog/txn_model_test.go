@@ -12,9 +12,9 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
-// TestTxnStateFollowsTheLog: two replicas take turns to lead, the other cuts what it has more and copies; both are killed, and
+// TestTxnStateMatchesLogAcrossLeaderChanges: two replicas take turns to lead, the other cuts what it has more and copies; both are killed, and
 // the one that follows loses power too. Whatever happened, what a log says about transactions is what its batches say.
-func TestTxnStateFollowsTheLog(t *testing.T) {
+func TestTxnStateMatchesLogAcrossLeaderChanges(t *testing.T) {
 	for seed := range uint64(60) {
 		p := newTxnPair(t, seed)
 		for range 80 {

@@ -76,7 +76,7 @@ func TestSizeLimitAndTrimIgnoreTheGracePeriod(t *testing.T) {
 	}
 }
 
-func TestALateCopyDoesNotRetainWhatItsLeaderDeleted(t *testing.T) {
+func TestRetentionEstimateIgnoresFollowerGracePeriod(t *testing.T) {
 	b := newBackfill(t, fixture.NewDisk(1))
 	b.write(4)
 	b.wantStart(time.Hour, 0)

@@ -32,7 +32,7 @@ func FuzzStartRecord(f *testing.F) {
 	})
 }
 
-func FuzzStopRecord(f *testing.F) {
+func FuzzShutdownRecord(f *testing.F) {
 	r := shutdownRecord{uuid.UUID{2}, "boot", 7, map[files.TopicPartition]ClosedLog{{Topic: "orders", Partition: 0}: {
 		uuid.UUID{3},
 		commitlog.ShutdownState{Start: 0, End: 10, HighWatermark: 9, Stable: -1, Epoch: 4, Size: 999},

@@ -106,7 +106,7 @@ func compete(t *testing.T, v *volume, thinkTime time.Duration, classes ...turns.
 	return took[len(took)/2], shares
 }
 
-func TestAClientPassesEachKindOfWork(t *testing.T) {
+func TestClientIOOvertakesEachClassOfBackgroundWork(t *testing.T) {
 	for class := range turns.NumClasses {
 		took, shares := compete(t, &volume{perSecond: 125e6, latency: ms}, 100*ms, class)
 		if took > 15*ms || shares[0] < 0.85 {
@@ -115,7 +115,7 @@ func TestAClientPassesEachKindOfWork(t *testing.T) {
 	}
 }
 
-func TestSyncsKeepAnyDiskBusyBesideAClientThatNeverPauses(t *testing.T) {
+func TestSyncsKeepTheDiskBusyUnderContinuousClientIO(t *testing.T) {
 	for v, want := range map[*volume]float64{
 		{perSecond: 3e9, latency: ms / 10}:   0.8,
 		{perSecond: 60e6, latency: 4 * ms}:   0.8,
@@ -127,7 +127,7 @@ func TestSyncsKeepAnyDiskBusyBesideAClientThatNeverPauses(t *testing.T) {
 	}
 }
 
-func TestSyncsGoFirstAndStarveNobody(t *testing.T) {
+func TestSyncsHavePriorityWithoutStarvingOtherClasses(t *testing.T) {
 	took, shares := compete(t, &volume{perSecond: 125e6, latency: ms}, 100*ms, turns.Sync, turns.ColdRead, turns.Maintenance)
 	if took > 20*ms || shares[0] < 0.7 || slices.Min(shares) < 0.02 {
 		t.Error("want at most 20 ms, a share of 0.7 for the syncs, and 0.02 for each other class")
@@ -143,7 +143,7 @@ func TestAFailedWriteBackFailsTheSync(t *testing.T) {
 	}
 }
 
-func TestReadsTakeTurnsOnlyAfterAClientHasWaited(t *testing.T) {
+func TestReadsAreScheduledOnlyAfterAClientHasWaited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, f := New(1<<20), &coldFile{v: &volume{perSecond: 1e9}}
 		q.BeginClientIO()()

@@ -83,7 +83,7 @@ func TestCheckpointsSurviveARoundTrip(t *testing.T) {
 }
 
 // Every flipped bit and every cut of a checkpoint is noticed.
-func TestDamagedCheckpointsAreNoticed(t *testing.T) {
+func TestCorruptCheckpointsAreDetected(t *testing.T) {
 	m := vfs.NewMem(1)
 	want := map[TopicPartition]int64{{"orders", 0}: 1234567, {"orders", 1}: 99, {"x", 0}: 8}
 	if err := WriteCheckpoint(m, "/c", want); err != nil {
@@ -125,7 +125,7 @@ func TestStrictParsers(t *testing.T) {
 	}
 }
 
-func TestDamageIsTyped(t *testing.T) {
+func TestCorruptionIsReturnedAsCorruptError(t *testing.T) {
 	m := vfs.NewMem(1)
 	if _, err := ReadCheckpoint(m, "/c"); !errors.Is(err, fs.ErrNotExist) {
 		t.Error(err)

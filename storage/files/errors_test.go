@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestErrorsSayEachThingOnce(t *testing.T) {
+func TestErrorMessagesAreNotRedundant(t *testing.T) {
 	eio := func(path string) error { return &fs.PathError{Op: "fdatasync", Path: path, Err: syscall.EIO} }
 	for _, x := range []struct {
 		err  error

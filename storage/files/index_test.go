@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
-func TestTransactionIndexOfKafka(t *testing.T) {
+func TestKafkaTransactionIndexIsRead(t *testing.T) {
 	p := fixture.Unhex("0000 0000000000000001 0000000000000002 0000000000000003 0000000000000004")
 	es, whole := DecodeTxns(p)
 	if !whole || len(es) != 1 || es[0] != (TxnEntry{1, 2, 3, 4}) || !slices.Equal(EncodeTxns(nil, es), p) {

@@ -35,7 +35,7 @@ func TestKafkaMetaFilesAreReadAndWrittenByteForByte(t *testing.T) {
 	}
 }
 
-func TestMetaPropertiesForms(t *testing.T) {
+func TestMetaPropertiesSyntaxVariants(t *testing.T) {
 	id := "2zlywZe3jBHgzrbVHmA-LQ"
 	for text, want := range map[string]MetaProperties{
 		"version=0\nbroker.id=3\ncluster.id=abc\n":                                   {0, "abc", 3, uuid.UUID{}},
@@ -75,7 +75,7 @@ func TestMetaPropertiesSurviveARoundTrip(t *testing.T) {
 	})
 }
 
-func TestDamagedPartitionMetadataIsNoticed(t *testing.T) {
+func TestCorruptPartitionMetadataIsDetected(t *testing.T) {
 	id := fixture.ParseUUID(t, "OVz3UowMR8u_lC0Ktg94OQ")
 	good := PartitionMetadata{id}.Encode()
 	for i := range len(good) * 8 {

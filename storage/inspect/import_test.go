@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
-func TestImportScanReadsWhatKafkaLeft(t *testing.T) {
+func TestScanForImportReadsKafkaLogDirs(t *testing.T) {
 	disk := vfs.NewMem(1)
 	fixture.UnpackKafkaDir(t, disk, "/k")
 	f := vfs.NewFaulty(disk)
@@ -63,7 +63,7 @@ func TestImportScanReadsWhatKafkaLeft(t *testing.T) {
 	}
 }
 
-func TestImportScanRefusesWhatDoesNotFit(t *testing.T) {
+func TestScanForImportRejectsInconsistentLogDirs(t *testing.T) {
 	meta := func(cluster string, node int32) files.MetaProperties {
 		return files.MetaProperties{Version: 1, ClusterID: cluster, NodeID: node}
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
-func TestOutcomesOfBareAndDamagedSegments(t *testing.T) {
+func TestTxnOutcomesOfUnindexedAndCorruptSegments(t *testing.T) {
 	of := func(pid int64) batch.Batch { return fixture.Spec{Idempotent: true, Txn: true, PID: pid}.Build() }
 	log := []batch.Batch{
 		of(1), of(2), fixture.Spec{}.Build(), fixture.EndTxn(2, 0, true, 0),

@@ -18,7 +18,7 @@ import (
 
 // A log with damage in the middle, at the end of a segment and at the end is served again after a repair, with all that
 // was sound, and the damaged files are kept.
-func TestRepairGivesUpOnlyTheDamage(t *testing.T) {
+func TestRepairDiscardsOnlyCorruptRecords(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
 	for i := range 20 {
@@ -97,7 +97,7 @@ func TestRepairGivesUpOnlyTheDamage(t *testing.T) {
 }
 
 // What was reserved and never written is no damage, unless records are missing in front of the next segment.
-func TestZerosBehindTheLastBatchAreNoDamage(t *testing.T) {
+func TestZerosAfterLastBatchAreNotCorruption(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
 	for range 20 {
@@ -219,7 +219,7 @@ func repairedWithout(t *testing.T, bases ...int64) *vfs.Mem {
 
 func hour(n int) time.Time { return fixture.T0.Add(time.Duration(n) * time.Hour) }
 
-func TestHoleExpiresWithTheNextSegmentOrItsRepair(t *testing.T) {
+func TestHoleExpiresByNextSegmentOrRepairTime(t *testing.T) {
 	for name, c := range map[string]struct {
 		lost  []int64
 		due   int // the hour from which its age counts

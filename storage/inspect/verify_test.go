@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
-func TestVerifyFindsDamageInEveryFile(t *testing.T) {
+func TestVerifyFindsCorruptionInEveryFile(t *testing.T) {
 	mem := fixture.NewDisk(1)
 	want, _, e := sampleLog(t, mem)
 	r, err := Verify(mem, fixture.Dir, VerifyOptions{Deep: true})

@@ -16,7 +16,7 @@ func FuzzFileName(f *testing.F) {
 	})
 }
 
-func TestEveryMarkHasAName(t *testing.T) {
+func TestEveryMarkHasAFileName(t *testing.T) {
 	for c := range 2 * ElectedOutOfSync {
 		want := Mark{c, Range{3, 1 << 62}, LossPoint{7, 100, Range{1, 2}}}
 		if got, ok := ParseFileName(want.FileName()); !ok || got != want {
@@ -25,7 +25,7 @@ func TestEveryMarkHasAName(t *testing.T) {
 	}
 }
 
-func TestLead(t *testing.T) {
+func TestAfterElection(t *testing.T) {
 	holes, end := Range{10, 20}, Range{100, UnknownOffset}
 	for name, c := range map[string]struct {
 		mark   Mark
@@ -50,13 +50,13 @@ func TestLead(t *testing.T) {
 	}
 }
 
-func TestCatchingUpFillsNoHoles(t *testing.T) {
+func TestCatchUpDoesNotClearHoles(t *testing.T) {
 	if m := (Mark{Causes: Repaired | Suspect}).AfterCatchUp(); !m.HasHoles() {
 		t.Errorf("%+v", m)
 	}
 }
 
-func TestOnlyRefilledOffsetsLeaveTheHoles(t *testing.T) {
+func TestOnlyRefilledOffsetsAreRemovedFromTheHoles(t *testing.T) {
 	m := Mark{Causes: Repaired, Holes: Range{2, 8}}
 	for r, want := range map[Range]Mark{{0, 8}: {}, {2, 5}: {Causes: Repaired, Holes: Range{5, 8}}, {3, 9}: m, {0, 1}: m} {
 		if got := m.AfterRefill(r); got != want {

@@ -14,7 +14,7 @@ func stamped(s fixture.Spec, millis int64, leaderEpoch int32) batch.Batch {
 	return b
 }
 
-func TestRetriesAcrossARecovery(t *testing.T) {
+func TestRetriesAreDetectedAfterMetadataRecovery(t *testing.T) {
 	ps := NewState(10)
 	want := func(what string, epoch int16, sequence int32, millis int64, retry bool) {
 		t.Helper()
@@ -38,7 +38,7 @@ func TestRetriesAcrossARecovery(t *testing.T) {
 	want("the second batch of another producer", 1, 1, 301, false)
 }
 
-func TestNewTransactionIsNoRetryOfAnEndedOne(t *testing.T) {
+func TestNewTransactionIsNotMistakenForRetry(t *testing.T) {
 	ps, first := NewState(10), fixture.Transactional(fixture.Idempotent(1, 0, 1))
 	ps.Replay(stamped(first, 100, 0), 0)
 	ps.Replay(fixture.EndTxn(1, 1, true, 0), 0)

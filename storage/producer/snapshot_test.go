@@ -12,7 +12,7 @@ import (
 // The example of a snapshot that Apache Kafka 4.4 wrote.
 const kafkaSnapshot = "0001 c6f4a307 00000001 0000000000000002 0000 000003e7 00000000000003e7 00000063 0000018bcfe58b28 ffffffff ffffffffffffffff"
 
-func TestSnapshotOfKafka(t *testing.T) {
+func TestDecodesKafkaSnapshot(t *testing.T) {
 	ps, earlier, ok := DecodeSnapshot(fixture.Unhex(kafkaSnapshot), 10)
 	if !ok || earlier {
 		t.Fatalf("ok %v, earlier batches %v", ok, earlier)

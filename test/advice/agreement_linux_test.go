@@ -43,7 +43,7 @@ func (s testCluster) fillBeyondReserve() {
 	s.AwaitFinding("dir-full")
 }
 
-func TestShorterDefaultIsRolledOverFullDisks(t *testing.T) {
+func TestShorterDefaultRetentionCanBeRolledOutOnFullDisks(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startOnSmallDisks(t, 3)
 	s.fillBeyondReserve()
@@ -68,7 +68,7 @@ func TestShorterDefaultIsRolledOverFullDisks(t *testing.T) {
 	s.awaitRecords("t", "a")
 }
 
-func TestAddedBrokerWithoutTheRetentionIsOverruled(t *testing.T) {
+func TestClusterDefaultOverridesAddedBrokerWithoutRetention(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startOnSmallDisks(t, 3, "log.retention.bytes=4194304")
 	added := s.Add(4)

@@ -12,7 +12,7 @@ import (
 )
 
 // One broker has a listener for each fault, so that it needs only one restart.
-func TestCertificatesAreRenewed(t *testing.T) {
+func TestCertificateFindingsAreFixedByRenewal(t *testing.T) {
 	testkit.SlowParallel(t)
 	years, ending := certstest.ValidDays(-700, 700), certstest.ValidDays(-700, 20)
 	ca, removed, old := certstest.NewCA("ca", years), certstest.NewCA("removed"), certstest.NewCA("old", ending)

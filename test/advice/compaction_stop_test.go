@@ -11,7 +11,7 @@ import (
 
 // Broker 1 drops k=1 in favour of k=2, and stops long before its compaction has reached k=2. An
 // unclean election then loses k=2, so only broker 2 still has a value for the key.
-func TestAnInterruptedCompactionCostsNoKey(t *testing.T) {
+func TestInterruptedCompactionLosesNoKey(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 3, "log.cleaner.io.max.bytes.per.second=2000000", "log.cleaner.backoff.ms=100")
 	s.kctl("topic create t --assignments 0:1,2 -c segment.bytes=1048576 -c min.insync.replicas=1 -c flush.messages=1")

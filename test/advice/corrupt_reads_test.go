@@ -60,7 +60,7 @@ func TestConsumerGetsACorruptRecordFromAnotherReplica(t *testing.T) {
 	s.AwaitHealth()
 }
 
-func TestNoInterfaceReturnsACorruptRecordOfTheOnlyReplica(t *testing.T) {
+func TestNoAPIReturnsACorruptRecordOfTheOnlyReplica(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startWithCorruptLeader(t, 1, "1")
 	for name, versions := range map[string]*kversion.Versions{"current": kversion.Stable(), "old": kversion.V0_10_2()} {

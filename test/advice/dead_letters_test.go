@@ -29,7 +29,7 @@ func startQueue(t *testing.T) testCluster {
 	return s
 }
 
-func TestJobsWaitForTheirDeadLetters(t *testing.T) {
+func TestJobsStayPendingUntilWrittenToTheDLQ(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startQueue(t)
 	s.kctl("topic create dlq.closed")
@@ -59,7 +59,7 @@ func TestJobsWaitForTheirDeadLetters(t *testing.T) {
 	s.ApplyDoctorFix("dead-letters-unusable")
 }
 
-func TestPuttingLettersBackMakesNoEmptyJobs(t *testing.T) {
+func TestRequeueingFromTheDLQCreatesNoEmptyJobs(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startQueue(t)
 	page, err := os.ReadFile("../../docs/groups.md")

@@ -40,7 +40,7 @@ func (s testCluster) fill() {
 }
 
 // A disk that other files fill, as on a laptop, is unhealthy only while it refuses producers.
-func TestOtherFilesFillTheDisk(t *testing.T) {
+func TestDiskFilledByOtherFilesIsUnhealthyOnlyWhileWritesFail(t *testing.T) {
 	testkit.SlowParallel(t)
 	dir := diskOf(t, "64m")
 	s := startCluster(t, 1, "log.dirs="+dir)
@@ -66,7 +66,7 @@ func TestOtherFilesFillTheDisk(t *testing.T) {
 	s.AwaitHealth()
 }
 
-func TestSpaceIsFreed(t *testing.T) {
+func TestDiskSpaceFixesFreeSpace(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 1, smallDisk(t), "log.segment.delete.delay.ms=100")
 	s.kctl("topic create t -p 4")

@@ -36,7 +36,7 @@ func TestExpiringOffsetsAreKept(t *testing.T) {
 }
 
 // Only broker 1 has the right settings. It leads neither the partitions nor the cluster.
-func TestBrokersThatLackTheirSettingsDeleteNoBackup(t *testing.T) {
+func TestBrokersWithMissingSettingsDeleteNoBackup(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 3, "karst.store=file://"+t.TempDir(), "karst.backup=true", "karst.backup.interval.ms=0",
 		"karst.store.sweep.interval.ms=200", "karst.store.upload.interval.ms=50", "remote.log.manager.task.interval.ms=50")

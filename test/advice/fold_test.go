@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-func TestOneCommandEndsAllFindingsOfAFold(t *testing.T) {
+func TestOneCommandFixesAllMergedFindings(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 3)
 	follow := func(id string, topics int, command ...string) {

@@ -36,7 +36,7 @@ func (s testCluster) consumeAndCommit(ctx context.Context, group, topic string, 
 }
 
 // Each disk also holds its broker's metadata log, and no group has run before they are full.
-func TestThreeDisksFillTogether(t *testing.T) {
+func TestClusterRecoversWhenAllThreeDisksAreFull(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := testCluster{proc.NewClusterOf(t, 3, func(int) proc.Options {
 		return proc.Options{Data: diskOf(t, "64m"), Settings: []string{"group.initial.rebalance.delay.ms=0"}}
@@ -101,7 +101,7 @@ func TestThreeDisksFillTogether(t *testing.T) {
 	s.consumeAndCommit(ctx, "fourth", "table", 6)
 }
 
-func TestSecondDiskIsFilled(t *testing.T) {
+func TestFixMovesReplicasToASecondDisk(t *testing.T) {
 	testkit.SlowParallel(t)
 	first := smallDisk(t)
 	s := startCluster(t, 1, first)

@@ -86,7 +86,7 @@ func TestHolesOfAMirrorAreFilledFromItsSource(t *testing.T) {
 	s.kctl("mirror status main --wait")
 }
 
-func TestADamagedCopyHasNotCaughtUp(t *testing.T) {
+func TestCorruptMirrorTopicDoesNotCountAsCaughtUp(t *testing.T) {
 	_, s := startStandby(t)
 	s.Broker(1).Stop()
 	path := s.segments(s.Broker(1).Data, "second")[1]
@@ -106,7 +106,7 @@ func TestADamagedCopyHasNotCaughtUp(t *testing.T) {
 	})
 }
 
-func TestStandbyKeepsWhatTheMainSiteHasLostAndGivesItBack(t *testing.T) {
+func TestStandbyKeepsAndRestoresRecordsLostOnThePrimary(t *testing.T) {
 	main, standby := startStandby(t)
 	main.loseAndRepair("the standby cluster that connects from 127.")
 	main.Broker(1).Start()
@@ -120,7 +120,7 @@ func TestStandbyKeepsWhatTheMainSiteHasLostAndGivesItBack(t *testing.T) {
 	main.awaitNoHoles()
 }
 
-func TestBackupsKeepWhatARepairGaveUp(t *testing.T) {
+func TestBackupsKeepRecordsThatARepairDiscarded(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 1, append(storeSettings(t.TempDir()), "karst.backup=true")...)
 	s.fillForHoles()
@@ -139,7 +139,7 @@ func TestBackupsKeepWhatARepairGaveUp(t *testing.T) {
 	s.requireText(s.kctl("consume all -s start --exit"), "a\nb\nc\n")
 }
 
-func TestLogOfAForgottenDirectoryIsNamedAndKept(t *testing.T) {
+func TestLogOfAnAbandonedDirectoryIsReportedAndKept(t *testing.T) {
 	testkit.SlowParallel(t)
 	root, s := t.TempDir(), newCluster(t, 1)
 	both := "log.dirs=" + root + "/1," + root + "/2"
@@ -167,7 +167,7 @@ func TestLogOfAForgottenDirectoryIsNamedAndKept(t *testing.T) {
 }
 
 // The filler of a lost directory has no leader epoch.
-func TestNewReplicaCopiesAHoleAndLeads(t *testing.T) {
+func TestNewReplicaReplicatesAHoleAndLeads(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 3)
 	s.kctl("topic create t -p 1 -r 1")
@@ -192,7 +192,7 @@ func TestNewReplicaCopiesAHoleAndLeads(t *testing.T) {
 	s.await("consume t -s 2 --exit", "c")
 }
 
-func TestARescueBringsNoTrimmedRecordBack(t *testing.T) {
+func TestLogDumpOmitsTrimmedRecordsByDefault(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 1)
 	s.kctl("topic create t")

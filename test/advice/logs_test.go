@@ -33,7 +33,7 @@ func (s testCluster) segments(root, topic string) []string {
 	return found
 }
 
-func TestOnlyCopyIsRepaired(t *testing.T) {
+func TestOnlyReplicaIsRepaired(t *testing.T) {
 	testkit.SlowParallel(t)
 	root := oddDirectory(t)
 	s := newCluster(t, 1)
@@ -69,7 +69,7 @@ func TestOnlyCopyIsRepaired(t *testing.T) {
 	s.awaitNoFindings()
 }
 
-func TestRecordsFromTheFutureHoldRetention(t *testing.T) {
+func TestFutureTimestampsBlockRetention(t *testing.T) {
 	t.Parallel()
 	s := startCluster(t, 1)
 	s.kctl("topic create -p 2 -c retention.ms=1h -c message.timestamp.after.max.ms=30d -- -t")
@@ -149,7 +149,7 @@ func TestHangingTransactionIsEnded(t *testing.T) {
 	s.awaitNoFindings()
 }
 
-func TestValuesOfAReleaseAreWrittenOut(t *testing.T) {
+func TestAmbiguousSettingsOfAReleaseAreMadeExplicit(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newCluster(t, 1, "log.cleaner.backoff.ms=6M")
 	s.SetBinary(proc.Release(t, "0.2.0"))

@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-func TestWideACLsOfAMirrorAreAcceptedOrDeleted(t *testing.T) {
+func TestOverlyBroadMirroredACLsAreAcceptedOrDeleted(t *testing.T) {
 	testkit.SlowParallel(t)
 	settings := []string{
 		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS",

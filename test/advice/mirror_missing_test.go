@@ -64,7 +64,7 @@ func (s testCluster) writeBytes(topic, value string) {
 
 const quickMirror = "mirror.metadata.refresh.interval.ms=200"
 
-func TestPermissionsAndTopicsThatClientsWillMiss(t *testing.T) {
+func TestUnmirroredPermissionsAndTopicsAreReported(t *testing.T) {
 	testkit.SlowParallel(t)
 	const (
 		authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"
@@ -84,7 +84,7 @@ func TestPermissionsAndTopicsThatClientsWillMiss(t *testing.T) {
 	here.awaitMissing("mirror verify old", "")
 }
 
-func TestGroupsAndSchemasThatClientsWillMiss(t *testing.T) {
+func TestUnmirroredGroupsAndSchemasAreReported(t *testing.T) {
 	testkit.SlowParallel(t)
 	source, here := startCluster(t, 1), startCluster(t, 1, quickMirror)
 	source.kctl("topic create pay unread -p 1")

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-func TestMirrorLeavesOutATopicAndTakesTheSchemas(t *testing.T) {
+func TestMirrorFixesExcludeATopicAndMirrorTheSchemas(t *testing.T) {
 	source, here := startMirror(t)
 	schema := filepath.Join(t.TempDir(), "schema.avsc")
 	here.must(os.WriteFile(schema, []byte(`{"type":"record","name":"A","fields":[]}`), 0o600))
@@ -32,7 +32,7 @@ func TestMirrorLeavesOutATopicAndTakesTheSchemas(t *testing.T) {
 	here.awaitNoFindings()
 }
 
-func TestMistakenTrimIsStoppedInTime(t *testing.T) {
+func TestAccidentalTrimIsStoppedBeforeItIsMirrored(t *testing.T) {
 	source, here := startMirror(t)
 	source.kctl("topic trim --before-offset end --yes -- -a.b")
 	here.requireText(here.ApplyDoctorFix("mirror-deletion-pending").Evidence, "deleted 1 record")

@@ -28,7 +28,7 @@ func requireMirroring(source, here testCluster, topic, before string) {
 	here.awaitRecords(topic, before+" more")
 }
 
-func TestFailedMirrorFollowsAgainOrKeepsItsRecords(t *testing.T) {
+func TestFailedMirrorResumesOrKeepsItsRecords(t *testing.T) {
 	source, here := startMirror(t)
 	source.kctl("topic delete --yes -- -a.b")
 	here.AwaitFinding("mirror-failed")
@@ -44,7 +44,7 @@ func TestFailedMirrorFollowsAgainOrKeepsItsRecords(t *testing.T) {
 	here.awaitNoFindings()
 }
 
-func TestPausedMirrorGoesOn(t *testing.T) {
+func TestPausedMirrorResumes(t *testing.T) {
 	source, here := startMirror(t)
 	here.kctl("mirror pause -- -old")
 	here.ApplyDoctorFix("mirror-paused")
@@ -71,7 +71,7 @@ func TestPausedMirrorGoesOn(t *testing.T) {
 	here.awaitNoFindings()
 }
 
-func TestForgottenRehearsalIsCopiedAnew(t *testing.T) {
+func TestTopicLeftFromAFailoverDrillIsMirroredAgain(t *testing.T) {
 	source, here := startMirror(t)
 	here.kctl("mirror failover --topics=-a.b --yes -- -old")
 	source.write("-a.b", "late")
@@ -82,7 +82,7 @@ func TestForgottenRehearsalIsCopiedAnew(t *testing.T) {
 	here.awaitRecords("-a.b", "a late")
 }
 
-func TestSourceMovesAndIsWrittenToAfterTheCutOver(t *testing.T) {
+func TestSourceAddressChangeAndLateWritesAreReported(t *testing.T) {
 	source, here := startMirror(t)
 	b := source.Broker(1)
 	b.Stop()

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-func TestDamageInTheLastReplicaLeadsToTheFormerOnes(t *testing.T) {
+func TestCorruptLastReplicaIsRecoveredFromFormerReplicas(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 3)
 	s.kctl("topic create t -p 1 -r 3")

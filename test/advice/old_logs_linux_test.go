@@ -37,7 +37,7 @@ func (s testCluster) missTombstone(keys int) {
 	s.kctl("topic alter table -c min.cleanable.dirty.ratio=0.9 --yes")
 }
 
-func TestOldLogThatFillsADiskIsNamedFirst(t *testing.T) {
+func TestReplacedLogThatFillsADiskIsReportedFirst(t *testing.T) {
 	testkit.SlowParallel(t)
 	dir, s := diskOf(t, "32m"), newCluster(t, 3, "log.cleaner.backoff.ms=50", "log.segment.delete.delay.ms=0")
 	s.Broker(1).AddSettings(smallDisk(t))
@@ -62,7 +62,7 @@ func TestOldLogThatFillsADiskIsNamedFirst(t *testing.T) {
 	s.requireText(s.kctl("broker prune 2 --yes -o go={{.path}}"), lastCopy)
 }
 
-func TestOldLogThatIsTheLastCopyStaysAlsoWithThePreviousRelease(t *testing.T) {
+func TestReplacedLogThatIsTheLastCopyIsKeptAlsoByThePreviousRelease(t *testing.T) {
 	testkit.SlowParallel(t)
 	released := proc.PreviousRelease(t)
 	s := startCluster(t, 3, "log.cleaner.backoff.ms=50")

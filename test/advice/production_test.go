@@ -93,7 +93,7 @@ func TestClusterIsMadeReadyForProduction(t *testing.T) {
 	s.awaitRecords("-a.b", "a")
 }
 
-func TestTeamInOneZoneAcceptsThat(t *testing.T) {
+func TestSingleZoneFindingsCanBeAccepted(t *testing.T) {
 	testkit.SlowParallel(t)
 	for id, settings := range map[string][]string{"rack-holds-quorum": {"broker.rack=a"}, "rack-missing": nil} {
 		s := startCluster(t, 3, settings...)
@@ -102,7 +102,7 @@ func TestTeamInOneZoneAcceptsThat(t *testing.T) {
 	}
 }
 
-func TestClusterIsMadeToSurviveARack(t *testing.T) {
+func TestFixesMakeTheClusterTolerateARackFailure(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newCluster(t, 3)
 	for i, rack := range []string{"a", "a", "b"} {

@@ -44,7 +44,7 @@ func (s testCluster) work(group string, n int, failing string) string {
 	return strings.Join(values, " ")
 }
 
-func TestRecordsThatAShareGroupGaveUp(t *testing.T) {
+func TestRecordsDiscardedByAShareGroupAreReported(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 1, quickShares...)
 	s.kctl("topic create jobs -p 1")
@@ -66,7 +66,7 @@ func TestRecordsThatAShareGroupGaveUp(t *testing.T) {
 	}
 }
 
-func TestRecipeOfTheWorkQueue(t *testing.T) {
+func TestWorkQueueRecipe(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 1, quickShares...)
 	page, err := os.ReadFile("../../docs/groups.md")

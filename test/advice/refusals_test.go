@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-func TestRefusedRecordsAreTakenAfterTheAdvice(t *testing.T) {
+func TestRejectedRecordsAreAcceptedAfterTheFix(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 1)
 	s.kctl("topic create t -c max.message.bytes=1000")

@@ -73,7 +73,7 @@ func TestOpenBrokerIsSecured(t *testing.T) {
 	s.awaitNoFindings("allow-everyone") // that is kctl's own anonymous super user
 }
 
-func TestFilesAreClosedToOtherUsers(t *testing.T) {
+func TestFixMakesFilesUnreadableByOtherUsers(t *testing.T) {
 	t.Parallel()
 	// Nobody else can read below a private TMPDIR, whatever the files' own modes are.
 	const public = "/tmp"

@@ -13,7 +13,7 @@ import (
 )
 
 // A consumer that fetches far ahead commits each jump long after the log start has moved on.
-func TestLossOfASlowConsumerIsCountedWhole(t *testing.T) {
+func TestAllRecordsLostByASlowConsumerAreCounted(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 1)
 	s.kctl("topic create t -p 1")

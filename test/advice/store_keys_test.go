@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-func TestStepsAfterALeakedKey(t *testing.T) {
+func TestRotationOfALeakedEncryptionKey(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 1, append(storeSettings(t.TempDir()), "karst.backup=true", "karst.store.sweep.interval.ms=500")...)
 	page, err := os.ReadFile("../../docs/backup.md")

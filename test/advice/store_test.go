@@ -42,7 +42,7 @@ func (s testCluster) hideObjects(store, suffix string) (putObjectsBack func()) {
 	}
 }
 
-func TestRetentionOfARestoreIsSetBack(t *testing.T) {
+func TestRetentionRaisedByARestoreIsReset(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 1, append(storeSettings(t.TempDir()), "karst.backup=true")...)
 	s.kctl("topic create plain")
@@ -133,7 +133,7 @@ func TestBrokersAgreeAboutTheirStore(t *testing.T) {
 	s.awaitNoFindings()
 }
 
-func TestCopiesOfATopicWithoutAnAgreedPolicyAreNamed(t *testing.T) {
+func TestUnknownCleanupPolicyIsReportedAfterMirrorOrRestore(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newCluster(t, 2, append(storeSettings(t.TempDir()), "karst.backup=true")...)
 	s.Broker(2).AddSettings("log.cleanup.policy=compact")
@@ -192,7 +192,7 @@ func TestRecoveredClusterClaimsItsStore(t *testing.T) {
 	s.awaitNoFindings()
 }
 
-func TestLostObjectsAreMendedOrGivenUp(t *testing.T) {
+func TestLostObjectsAreRepairedOrAbandoned(t *testing.T) {
 	testkit.SlowParallel(t)
 	store := t.TempDir()
 	s := startCluster(t, 1, append(storeSettings(store), "log.retention.check.interval.ms=100")...)

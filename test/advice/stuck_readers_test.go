@@ -56,14 +56,14 @@ func startWithLostObjects(t *testing.T) (s testCluster, putObjectsBack func()) {
 	return s, putObjectsBack
 }
 
-func TestReadersAreStuckUntilLostObjectsAreGivenUp(t *testing.T) {
+func TestConsumersAreStuckUntilLostObjectsAreAbandoned(t *testing.T) {
 	s, _ := startWithLostObjects(t)
 	s.requireStuck("", ".piece")
 	s.RunFixCommands(s.AwaitFinding("archive-lost"))
 	s.kctl("cluster health")
 }
 
-func TestReadersAreStuckUntilLostObjectsAreBack(t *testing.T) {
+func TestConsumersAreStuckUntilLostObjectsAreRestored(t *testing.T) {
 	s, putObjectsBack := startWithLostObjects(t)
 	s.requireStuck("", ".piece", "--group", "g")
 	putObjectsBack()
@@ -71,7 +71,7 @@ func TestReadersAreStuckUntilLostObjectsAreBack(t *testing.T) {
 	s.AwaitHealth()
 }
 
-func TestReadersAreStuckAtADamagedOnlyCopy(t *testing.T) {
+func TestConsumersAreStuckAtACorruptOnlyReplica(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 1)
 	b := s.Broker(1)
@@ -108,7 +108,7 @@ func TestReadersAreStuckAtADamagedOnlyCopy(t *testing.T) {
 	s.awaitRecords("t", "a c")
 }
 
-func TestReadEndsWhenItsPartitionStaysWithoutALeader(t *testing.T) {
+func TestConsumeExitsWhenItsPartitionStaysLeaderless(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 3)
 	s.kctl("kafka-topics --create --topic t --replica-assignment 3 --bootstrap-server " + s.Broker(1).Addr)

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-func TestSettingsAndReplicasOfTopics(t *testing.T) {
+func TestTopicSettingAndReplicationFindingsAreFixed(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 3)
 	s.kctl("topic create -r 3 -c unclean.leader.election.enable=true -- -a.b plain")
@@ -48,7 +48,7 @@ func TestSettingsAndReplicasOfTopics(t *testing.T) {
 	}
 }
 
-func TestDecommissionIsTakenBack(t *testing.T) {
+func TestDecommissionCanBeCanceled(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 3)
 	s.kctl("topic create t -p 3 -r 2")
@@ -61,7 +61,7 @@ func TestDecommissionIsTakenBack(t *testing.T) {
 	s.awaitNoFindings("two-replicas", "unbalanced") // the topic may have been placed unevenly
 }
 
-func TestNewBrokerGetsItsShare(t *testing.T) {
+func TestNewBrokerGetsItsShareOfReplicas(t *testing.T) {
 	t.Parallel()
 	s := startCluster(t, 1)
 	s.kctl("topic create t -p 12")
@@ -88,7 +88,7 @@ func TestRetentionWaitsForAReplica(t *testing.T) {
 	s.awaitNoFindings()
 }
 
-func TestDrainedBrokerIsNeededAgain(t *testing.T) {
+func TestUndoingADrainRestoresMinISR(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 3)
 	s.kctl("topic create t -p 1")
@@ -100,7 +100,7 @@ func TestDrainedBrokerIsNeededAgain(t *testing.T) {
 }
 
 // No advice brings these records back, but the operator must learn that they are gone.
-func TestEmptyBrokerNamesTheRecordsThatWentWithItsDisk(t *testing.T) {
+func TestEmptyBrokerReportsTheRecordsLostWithItsDisk(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 3)
 	s.kctl("topic create single --assignments 0:3")

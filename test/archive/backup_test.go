@@ -194,7 +194,7 @@ func (b backup) checkTable() (records int, end int64) {
 // The sweep runs all the while, and the store must end up with nothing but the last backup.
 //
 // In every backup of a compacted topic, deleted keys stay deleted and live ones exist.
-func TestEveryBackupOfACompactedTopicHasItsTableAndSweepsLeaveNoGarbage(t *testing.T) {
+func TestBackupsOfACompactedTopicAreConsistentAndGCLeavesNoGarbage(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 1, rig.Set("karst.store.sweep.interval.ms=200"),
 		rig.Set("log.cleaner.backoff.ms=10"))
@@ -286,7 +286,7 @@ func TestSecondClusterOnAPrefixNeitherWritesNorDeletes(t *testing.T) {
 }
 
 // The recovered metadata is older than the archive, and the disk has only the newest records.
-func TestRecoveredClusterGetsItsTieredRecordsBackWithAClaim(t *testing.T) {
+func TestRecoveredClusterRegainsTieredRecordsByClaimingTheStore(t *testing.T) {
 	testkit.SlowParallel(t)
 	dir, old := t.TempDir(), filepath.Join(t.TempDir(), "raft")
 	s := startCluster(t, 1, rig.OnDisk(dir), rig.Set("karst.store.sweep.interval.ms=100"))

@@ -176,7 +176,7 @@ func (b backup) checkCopiedTransfers(group string) {
 }
 
 // A complete backup has each transaction whole or not at all, and groups go on exactly once.
-func TestEveryBackupHasWholeTransactionsAlsoWhenTheControllerStopsInACut(t *testing.T) {
+func TestBackupsHaveWholeTransactionsEvenIfTheControllerStops(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 3, rig.Set("karst.backup=true"),
 		rig.Set("group.initial.rebalance.delay.ms=0"),

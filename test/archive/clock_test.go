@@ -23,7 +23,7 @@ func (s *testCluster) awaitGC() {
 	}
 }
 
-func TestStartWithAWrongClockDeletesNothingFromTheStore(t *testing.T) {
+func TestStartupWithAWrongClockDeletesNothingFromTheStore(t *testing.T) {
 	const year = 365 * 24 * time.Hour
 	for name, off := range map[string]time.Duration{"ahead": year, "behind": -year} {
 		t.Run(name, func(t *testing.T) {

@@ -54,7 +54,7 @@ func (s *testCluster) clientOf(user string) *kgo.Client {
 	return s.NewClient(kgo.SASL(plain.Auth{User: user, Pass: user + "-secret"}.AsMechanism()))
 }
 
-func TestRestoredTokenLogsInAndEveryChangeIsAudited(t *testing.T) {
+func TestRestoredTokenAuthenticatesAndEveryChangeIsAudited(t *testing.T) {
 	testkit.SlowParallel(t)
 	old := startWithAuth(t, directory(t))
 	old.CreateTopic("t", 1)
@@ -97,7 +97,7 @@ func TestRestoredTokenLogsInAndEveryChangeIsAudited(t *testing.T) {
 	}
 }
 
-func TestSupportBundleHasNoSecretOfTheStore(t *testing.T) {
+func TestSupportBundleHasNoObjectStoreSecrets(t *testing.T) {
 	t.Parallel()
 	key := strings.Repeat("5e", 32)
 	s := startCluster(t, 1, restorable(rig.Set("karst.store.key="+key))...)
@@ -129,7 +129,7 @@ func TestSupportBundleHasNoSecretOfTheStore(t *testing.T) {
 	}
 }
 
-func TestRestoreFromAStoreThatCanOnlyBeRead(t *testing.T) {
+func TestRestoreFromAReadOnlyStore(t *testing.T) {
 	t.Parallel()
 	old := startCluster(t, 1, restorable()...)
 	old.CreateTopic("t", 1)
@@ -241,7 +241,7 @@ func TestTieringScrubbingAndRestoreUnderTheSmallestMemoryLimit(t *testing.T) {
 }
 
 // As a busy Kafka Streams application does, it goes on and purges whenever a piece is uploaded.
-func TestPurgesLeaveNoClusterWithoutCompleteBackups(t *testing.T) {
+func TestFrequentDeleteRecordsDoesNotPreventCompleteBackups(t *testing.T) {
 	t.Parallel()
 	s := startCluster(t, 1, restorable(rig.Set("karst.store.upload.interval.ms=3600000"))...)
 	s.CreateTopic("repartition", 1, "retention.ms=-1")

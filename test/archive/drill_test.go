@@ -13,7 +13,7 @@ import (
 )
 
 // The drill's retention never runs by its interval, and its topic would keep all records locally.
-func TestTieredTopicIsTieredAgainAsItArrives(t *testing.T) {
+func TestTieredTopicIsTieredAgainWhileItIsRestored(t *testing.T) {
 	testkit.SlowParallel(t)
 	const records = 200 // ten pieces
 	old := startClusterOn(t, directory(t), 1, restorable()...)
@@ -44,7 +44,7 @@ func TestTieredTopicIsTieredAgainAsItArrives(t *testing.T) {
 	s.checkFilled("t", 0, 0, records)
 }
 
-func TestClusterThatRunsKeepsItsStoreOrGetsItBack(t *testing.T) {
+func TestRunningClusterKeepsOrReclaimsItsStore(t *testing.T) {
 	testkit.SlowParallel(t)
 	a := startCluster(t, 1, restorable()...)
 	a.CreateTopic("t", 1, tiered, keepsNone)

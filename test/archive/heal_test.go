@@ -79,7 +79,7 @@ func missingRangeText(topic string, start, end int64) string {
 	return fmt.Sprintf("%s-0 is missing offsets %d to %d:", topic, start, end-1)
 }
 
-func TestNextBackupIsSoundOrNamesTheLossWhateverObjectIsLost(t *testing.T) {
+func TestNextBackupIsIntactOrReportsTheLossOfAnyObject(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 1, rig.Set("log.cleaner.backoff.ms=10"))
 	s.CreateTopic("old", 1, tiered, keepsNone)
@@ -137,7 +137,7 @@ func TestNextBackupIsSoundOrNamesTheLossWhateverObjectIsLost(t *testing.T) {
 	s.checkFilled("old", 0, 0, 10)
 }
 
-func TestReaderFindsALossThatOutlastsTheController(t *testing.T) {
+func TestLossFoundByAConsumerSurvivesAControllerChange(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 3)
 	s.CreateTopic("old", 1, tiered, keepsNone, "karst.backup=true")
@@ -185,7 +185,7 @@ func TestReaderFindsALossThatOutlastsTheController(t *testing.T) {
 }
 
 // For each piece that the owner writes, the store has an abandoned one of equal offsets and size.
-func TestHealingAfterATakeOverTakesNoAbandonedRecords(t *testing.T) {
+func TestRepairAfterATakeoverUsesNoAbandonedRecords(t *testing.T) {
 	testkit.SlowParallel(t)
 	topics, written := []string{"old", "t"}, time.Now()
 	a := startClusterOn(t, directory(t), 1, restorable()...)
@@ -270,7 +270,7 @@ func TestHealingAfterATakeOverTakesNoAbandonedRecords(t *testing.T) {
 }
 
 // A rule that expires objects by their age deletes the oldest ones, whatever they are.
-func TestLifecycleRuleIsNoticedAndMended(t *testing.T) {
+func TestDeletionsByALifecycleRuleAreDetectedAndRepaired(t *testing.T) {
 	testkit.SlowParallel(t)
 	server := s3test.StartReal(t)
 	s := startClusterOn(t, server.Settings(), 1, rig.Set("karst.store.sweep.interval.ms=500"))

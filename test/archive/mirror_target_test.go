@@ -58,7 +58,7 @@ func (s *testCluster) changeMirror(action private.MirrorAction) (a private.Chang
 	return a
 }
 
-func TestReturnKeepsTheArchivedHistory(t *testing.T) {
+func TestFailbackKeepsTheArchivedHistory(t *testing.T) {
 	testkit.SlowParallel(t)
 	for name, settings := range map[string][]string{"tiered": {tiered, keepsNone}, "backed up": nil} {
 		t.Run(name, func(t *testing.T) {

@@ -18,7 +18,7 @@ import (
 
 // KAFKA-16780. The broker that writes the marker has never had the transaction's record: it began
 // at the archive's end.
-func TestAnAbortAHundredPiecesLaterIsHiddenByAReplicaThatRestartedBetween(t *testing.T) {
+func TestAbortedRecordsStayHiddenWhenTheMarkerIsManyObjectsLater(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startReadCluster(t, 3)
 	s.CreateTopic("t", 1, tiered, keepsNone)

@@ -21,7 +21,7 @@ import (
 // KAFKA-14915 and KAFKA-19795. The store does not answer at all until the test lets it.
 //
 // A read never waits for the store; local partitions of the same fetch are answered meanwhile.
-func TestASlowStoreDelaysOnlyTheRecordsThatItHas(t *testing.T) {
+func TestSlowStoreDelaysOnlyArchivedRecords(t *testing.T) {
 	t.Parallel()
 	s := startReadCluster(t, 1)
 	s.tier("a", 40, 45)
@@ -87,7 +87,7 @@ func (s readCluster) sendUnread(requests ...kmsg.Request) net.Conn {
 	return conn
 }
 
-func TestADamagedOrMissingPieceIsAStorageErrorUntilItIsBack(t *testing.T) {
+func TestCorruptOrMissingDataObjectIsAStorageErrorUntilRestored(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startReadCluster(t, 1)
 	s.CreateTopic("t", 1, tiered, keepsNone)
@@ -143,7 +143,7 @@ func TestArchivedRecordsCountInTheMemoryBudget(t *testing.T) {
 	s.awaitMetric("karst_memory_used_bytes", "responses", func(n float64) bool { return n == 0 })
 }
 
-func TestRightsQuotasAndTheRateLimitApplyToArchivedRecords(t *testing.T) {
+func TestACLsQuotasAndTheRateLimitApplyToArchivedRecords(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startReadCluster(t, 1, "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 		"allow.everyone.if.no.acl.found=true", "remote.log.manager.fetch.max.bytes.per.second=1")

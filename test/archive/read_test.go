@@ -245,7 +245,7 @@ func (s readCluster) consolePages(topic string) {
 }
 
 // KAFKA-15388. A mirror that still compacts its copy must not take a slow read for such a gap.
-func TestReadersAndMirrorsStepOverTheGapsOfAFormerlyCompactedTopic(t *testing.T) {
+func TestConsumersAndMirrorsSkipTheGapsOfAFormerlyCompactedTopic(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startReadCluster(t, 1, "log.cleaner.backoff.ms=10")
 	target := startClusterOn(t, nil, 1, rig.Set("mirror.metadata.refresh.interval.ms=100"))

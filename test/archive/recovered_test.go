@@ -16,7 +16,7 @@ import (
 )
 
 // An old copy of a broker replaces the cluster, and a producer returns before the store is claimed.
-func TestClusterRecoveredFromAnOldCopy(t *testing.T) {
+func TestClusterRecoveredFromAnOldDiskSnapshot(t *testing.T) {
 	testkit.SlowParallel(t)
 	where, original, saved := directory(t), t.TempDir(), filepath.Join(t.TempDir(), "copy")
 	s := startClusterOn(t, where, 1, rig.OnDisk(original))

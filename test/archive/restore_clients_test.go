@@ -54,7 +54,7 @@ func (s *testCluster) joinStreams(member string) {
 }
 
 // The members in the point are gone with the old cluster, and have never left.
-func TestGroupsReplaceTheirOldMembersAfterATakeOver(t *testing.T) {
+func TestGroupsReplaceTheirOldMembersAfterATakeover(t *testing.T) {
 	testkit.SlowParallel(t)
 	quick := []string{"group.streams.initial.rebalance.delay.ms=0"}
 	old := startClusterOn(t, directory(t), 1, restorable(rig.Set(quick...))...)
@@ -80,7 +80,7 @@ func TestGroupsReplaceTheirOldMembersAfterATakeOver(t *testing.T) {
 }
 
 // Nobody has restarted the producers, and the new cluster answers at the old one's address.
-func TestProducersThatOutliveTheirClusterLoseAndDoubleNothing(t *testing.T) {
+func TestProducersOfALostClusterNeitherLoseNorDuplicateRecords(t *testing.T) {
 	t.Parallel()
 	s := startClusterOn(t, directory(t), 1, restorable()...)
 	var address atomic.Pointer[string]

@@ -71,7 +71,7 @@ func (s *testCluster) addUser(name, password string) {
 	s.Must(errors.Join(err, altered.Error()))
 }
 
-func TestTakeOverRestoresAWholeCluster(t *testing.T) {
+func TestTakeoverRestoresAWholeCluster(t *testing.T) {
 	testkit.SlowParallel(t)
 	old := startCluster(t, 1, restorable(rig.Set("log.retention.hours=-1"))...)
 	old.CreateTopic("hot", 2, "leader.replication.throttled.replicas=0:1")
@@ -184,7 +184,7 @@ func wantAdded(t *testing.T, before, after *metadata.Image) {
 }
 
 // The point is older than the retention of its records and of its offsets.
-func TestRestoreOfAnOldPoint(t *testing.T) {
+func TestRestoreOfABackupOlderThanRetention(t *testing.T) {
 	t.Parallel()
 	const age = 30 * 24 * time.Hour
 	old := startClusterOn(t, directory(t), 1, restorable()...)
@@ -248,7 +248,7 @@ func TestRestoreFromAnEncryptedStore(t *testing.T) {
 //
 // A missing or damaged object fails a restore by name, also one that is not copied. Coordinators
 // load restored groups after all other topics.
-func TestTakeOverFailsOnAMissingPiece(t *testing.T) {
+func TestTakeoverFailsOnAMissingDataObject(t *testing.T) {
 	testkit.SlowParallel(t)
 	old := startCluster(t, 1, restorable()...)
 	dataObjects := map[string]string{}
@@ -321,7 +321,7 @@ func (s *testCluster) isTakenOver() bool {
 }
 
 // The old cluster lives on, and has deleted since what the older point has. Its points expire.
-func TestTakeOverOfAnOlderPointOutlastsSweeps(t *testing.T) {
+func TestTakeoverFromAnOlderBackupSurvivesGC(t *testing.T) {
 	testkit.SlowParallel(t)
 	old := startCluster(t, 1, restorable(rig.Set("karst.backup.retention.ms=1"))...)
 	old.CreateTopic("cold", 1, tiered, keepsNone)

@@ -41,7 +41,7 @@ func (s *testCluster) storeCheck() string {
 	return strings.Join(failed, "; ")
 }
 
-func TestStoreCheckSaysWhatIsMissing(t *testing.T) {
+func TestStoreCheckReportsWhatIsMissing(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 1, rig.Set("karst.store.timeout.ms=1000"))
 	s.CreateTopic("clicks", 1, tiered)
@@ -77,7 +77,7 @@ func TestStoreCheckSaysWhatIsMissing(t *testing.T) {
 	wantReported("owner: the object store has no record of which cluster owns it")
 }
 
-func TestSettingsForTheStoreAreRefusedOverTheWire(t *testing.T) {
+func TestStoreSettingsAreRejectedOverTheWire(t *testing.T) {
 	t.Parallel()
 	with, without := startClusterOn(t, directory(t), 1), startClusterOn(t, nil, 1)
 	with.CreateTopic("clicks", 1, tiered)
@@ -110,7 +110,7 @@ func TestSettingsForTheStoreAreRefusedOverTheWire(t *testing.T) {
 	with.AlterConfigs("clicks", "remote.storage.enable=false", "remote.log.delete.on.disable=true")
 }
 
-func TestTieredTopicsTakeTheBrokersDefaults(t *testing.T) {
+func TestTieredTopicsInheritBrokerDefaults(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startClusterOn(t, directory(t), 1)
 	s.AlterConfigs("", "log.remote.copy.lag.ms=1h", "log.remote.copy.lag.bytes=1MiB")
@@ -153,7 +153,7 @@ func TestBackupIntervalAndRetentionChangeAtRunTime(t *testing.T) {
 	})
 }
 
-func TestAStoreFromThePluginsSettingsOutlastsARestart(t *testing.T) {
+func TestStoreConfiguredByPluginSettingsSurvivesARestart(t *testing.T) {
 	testkit.SlowParallel(t)
 	server, dir := s3test.Start(t), rig.OnDisk(t.TempDir())
 	start := func() *testCluster {
@@ -210,7 +210,7 @@ func (s *testCluster) verifyAll() (problems string) {
 }
 
 // The files are copied as a tool would copy them, without a key and with a leftover upload.
-func TestADirectoryThatIsCopiedIntoABucketRestores(t *testing.T) {
+func TestDirectoryCopiedIntoABucketCanBeRestored(t *testing.T) {
 	testkit.SlowParallel(t)
 	key, root := strings.Repeat("01", 32), t.TempDir()
 	old := startClusterOn(t, rig.ParseSettings("karst.store=file://"+root, "karst.store.key="+key, "karst.backup=true"), 1)

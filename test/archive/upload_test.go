@@ -65,7 +65,7 @@ func (s *testCluster) leaderOf(topic string) int32 {
 	return leader
 }
 
-func TestUploadsOfAStoppedLeaderLandLateAndLeaveNothing(t *testing.T) {
+func TestLateUploadsOfAStoppedLeaderLeaveNoGarbage(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 3, frequentGC())
 	s.CreateTopic("clicks", 1, tiered, keepsNone)
@@ -105,7 +105,7 @@ func TestUploadsOfAStoppedLeaderLandLateAndLeaveNothing(t *testing.T) {
 	s.checkFilled("clicks", 0, 0, 200)
 }
 
-func TestProducersGoOnWhileUploadsCannot(t *testing.T) {
+func TestProducersContinueWhileUploadsFail(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 1, rig.Set("karst.store.timeout.ms=1000"))
 	s.CreateTopic("clicks", 1, tiered, keepsNone)
@@ -126,7 +126,7 @@ func TestProducersGoOnWhileUploadsCannot(t *testing.T) {
 	s.checkFilled("clicks", 0, 0, 150)
 }
 
-func TestCopyRateChangesAtRunTime(t *testing.T) {
+func TestUploadRateLimitChangesAtRunTime(t *testing.T) {
 	testkit.SlowParallel(t)
 	const rate = "remote.log.manager.copy.max.bytes.per.second"
 	s := startCluster(t, 1, rig.Set(rate+"=1")) // one piece passes, and the next takes an hour
@@ -140,7 +140,7 @@ func TestCopyRateChangesAtRunTime(t *testing.T) {
 	s.awaitArchived("clicks", 0, 100)
 }
 
-func TestRecordsLeaveTheStoreWhenTheyLeaveTheTopic(t *testing.T) {
+func TestDeletedRecordsAreRemovedFromTheStore(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 1, frequentGC(), rig.Set("karst.backup.retention.ms=1000"))
 	s.CreateTopic("clicks", 1, tiered, keepsNone)

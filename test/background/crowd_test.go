@@ -48,7 +48,7 @@ func commitOne(ctx context.Context, cl *kgo.Client, records ...*kgo.Record) erro
 	return cl.EndTransaction(ctx, kgo.TryCommit)
 }
 
-func TestIdleIDsGiveWay(t *testing.T) {
+func TestIdleTransactionalIDsAreEvicted(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := &testCluster{T: t, Cluster: proc.NewCluster(t, 1, "karst.memory.limit=128MiB"), part: failing.TxnIDs}
 	s.Start()
@@ -68,7 +68,7 @@ func TestIdleIDsGiveWay(t *testing.T) {
 	s.must(commitOne(s.timeoutContext(), quiet, &kgo.Record{Topic: "t"}))
 }
 
-func TestNewReplicaGetsNoProducersThatItsLeaderHasForgotten(t *testing.T) {
+func TestNewReplicaGetsNoProducersThatItsLeaderEvicted(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := &testCluster{T: t, Cluster: proc.NewCluster(t, 3, "log.retention.check.interval.ms=200")}
 	s.Start()
@@ -96,7 +96,7 @@ func TestNewReplicaGetsNoProducersThatItsLeaderHasForgotten(t *testing.T) {
 
 // A neighbour takes a new id for each transaction, and writes to the partitions of an application
 // that copies numbers exactly once. The coordinator is killed while ids and producers are dropped.
-func TestExactlyOnceBesideACrowd(t *testing.T) {
+func TestExactlyOnceDuringEviction(t *testing.T) {
 	if !*waitForIdle {
 		t.Skip("slow: `make crowd` runs it")
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-func TestMemoryOverTheLimit(t *testing.T) {
+func TestMemoryOverTheLimitIsReported(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := &testCluster{T: t, Cluster: proc.NewCluster(t, 1, "karst.memory.limit=64MiB"), part: failing.Memory}
 	s.Start()

@@ -47,13 +47,13 @@ var cases = map[failing.Kind][]func(*testCluster){
 // testedElsewhere has the parts that cannot be made to fail here.
 var testedElsewhere = map[failing.Kind]string{
 	failing.LostRecords: "package advice loses the records, and follows the fix",
-	failing.Memory:      "TestMemoryOverTheLimit needs a process of its own",
-	failing.TxnIDs:      "TestIdleIDsGiveWay needs a process of its own",
-	failing.Producers:   "TestExactlyOnceBesideACrowd waits until producers are idle",
+	failing.Memory:      "TestMemoryOverTheLimitIsReported needs a process of its own",
+	failing.TxnIDs:      "TestIdleTransactionalIDsAreEvicted needs a process of its own",
+	failing.Producers:   "TestExactlyOnceDuringEviction waits until producers are idle",
 	failing.Controller:  "package cluster gives the controller a command that the metadata log refuses",
 }
 
-func TestEveryPartHasACase(t *testing.T) {
+func TestEveryTaskKindHasATestCase(t *testing.T) {
 	for _, part := range failing.Kinds() {
 		if len(cases[part]) == 0 && testedElsewhere[part] == "" {
 			t.Errorf("no test makes %s fail", part)
@@ -75,7 +75,7 @@ func TestFailureIsReportedUntilItsCauseIsGone(t *testing.T) {
 	all.Wait()
 }
 
-func TestEveryPartHasAnAlert(t *testing.T) {
+func TestEveryTaskKindHasAnAlert(t *testing.T) {
 	rules := proc.NewCluster(t, 1).MustKctl("metrics", "rules")
 	var selected []failing.Kind
 	selector := regexp.MustCompile(`karst_background_\w+\{part(=~|=|!~)"([^"]+)"\}`)

@@ -16,12 +16,12 @@ import (
 	"github.com/karstlog/karst/test/internal/workload"
 )
 
-// TestListAppendUnderKills reads partitions and appends to them in transactions while the coordinator of transactions,
+// TestTransactionsStayIsolatedDuringBrokerKills reads partitions and appends to them in transactions while the coordinator of transactions,
 // another broker, and all brokers at once are killed. What the transactions saw of each other must have an order: no
 // aborted read, no read of a part, no circle of reads (Adya's G1a, G1b, G1c), and nothing of one that ended before another
 // began lies behind that one. Circles of writes alone (G0) are legal in Kafka's model between transactions at the same
 // time, and are counted.
-func TestListAppendUnderKills(t *testing.T) {
+func TestTransactionsStayIsolatedDuringBrokerKills(t *testing.T) {
 	testkit.Slow(t)
 	h, a := runWithKills(t, 4, func(l *load, i int, seed uint64) worker {
 		return &appender{load: l, id: fmt.Sprint("append-", i), process: i + 1, random: rand.New(rand.NewPCG(seed, uint64(i)))}

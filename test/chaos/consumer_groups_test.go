@@ -219,7 +219,7 @@ func (f *groupLoad) finish() {
 }
 
 // Each fault hits the coordinator, which also leads partitions, while one member replaces another.
-func TestConsumerGroupSurvivesItsCoordinators(t *testing.T) {
+func TestConsumerGroupSurvivesCoordinatorFailures(t *testing.T) {
 	testkit.Slow(t)
 	f := newGroupLoad(t, 4, true)
 	adm := kadm.NewClient(f.client)
@@ -255,7 +255,7 @@ func TestConsumerGroupSurvivesItsCoordinators(t *testing.T) {
 }
 
 // A running group changes its protocol both ways without skipping a record.
-func TestGroupOfTwentyChangesItsProtocolUnderLoad(t *testing.T) {
+func TestLargeGroupMigratesProtocolUnderLoad(t *testing.T) {
 	testkit.Slow(t)
 	const members, batch = 20, 5
 	f := newGroupLoad(t, members, false)

@@ -28,10 +28,10 @@ const (
 	outputValueShift = int64(1) << 40 // what an output's value is above its input's
 )
 
-// TestCopyExactlyOnceUnderKills copies one topic into another in transactions that commit the offsets too, by members of a
+// TestExactlyOncePipelineSurvivesBrokerKills copies one topic into another in transactions that commit the offsets too, by members of a
 // group that join, leave and die all the time, while brokers are killed one by one and all at once. In the end each input
 // has one output, in order (KIP-98, KIP-447).
-func TestCopyExactlyOnceUnderKills(t *testing.T) {
+func TestExactlyOncePipelineSurvivesBrokerKills(t *testing.T) {
 	testkit.Slow(t)
 	c, l := startTxnCluster(t, 4, "group.min.session.timeout.ms=1000", "group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=4")
 	c.MustKctl("topic", "create", copyTopic, "-p", "4", "-r", "3", "-c", "min.insync.replicas=2")

@@ -68,7 +68,7 @@ func rewrite(path string, change func([]byte) []byte) error {
 
 // All brokers are killed and broker 1 is damaged. It leads one partition and follows two, and it is back before broker 3.
 // No high watermark is checkpointed, so only the logs themselves show what was acknowledged.
-func TestDamageAndKillOfAllLoseNothing(t *testing.T) {
+func TestCorruptReplicaAndKillOfAllBrokersLoseNoRecord(t *testing.T) {
 	testkit.Slow(t)
 	const partitions, each = 3, 28 // of 100 kB: three segments
 	for _, corruption := range corruptions {
@@ -102,7 +102,7 @@ func TestDamageAndKillOfAllLoseNothing(t *testing.T) {
 }
 
 // Recovery does not read what lies below the recovery point. A consumer that cannot get past it makes the leader look.
-func TestLeaderWithADamagedOldBatchGivesWay(t *testing.T) {
+func TestLeaderWithCorruptOldBatchIsReplaced(t *testing.T) {
 	const records = 28
 	c := newCluster(t, "log.segment.bytes=1048576")
 	c.Start()

@@ -94,7 +94,7 @@ func commitAt(t *testing.T, c *proc.Cluster, l *load, group string, offset int64
 }
 
 // The leader's last follower is elected, and forms a new ISR with the broker that was down.
-func TestOSDeafLeaderOfASmallISRSendsClientsAway(t *testing.T) {
+func TestOSStaleLeaderOfSmallISRRedirectsClients(t *testing.T) {
 	testkit.NeedsRoot(t)
 	c := startNetworkedCluster(t, 3)
 	l := newLoad(t, c.Bootstrap(), 1)
@@ -151,7 +151,7 @@ func TestOSDeafLeaderOfASmallISRSendsClientsAway(t *testing.T) {
 }
 
 // Without a quorum nobody is fenced, however busy the machine of this test is.
-func TestOSPausedLeaderGoesOnWithoutErrorAndWithoutQuorum(t *testing.T) {
+func TestOSPausedLeaderResumesServingWithoutQuorum(t *testing.T) {
 	testkit.NeedsRoot(t)
 	c := startNetworkedCluster(t, 5)
 	l := newLoad(t, c.Bootstrap(), 1)

@@ -54,8 +54,8 @@ func TestKilledLeaderIsReplaced(t *testing.T) {
 	compareReplicas(t, c.Brokers)
 }
 
-// TestStoppedLeaderIsReplaced measures the same for a leader that stands still, and lets it go on afterwards.
-func TestStoppedLeaderIsReplaced(t *testing.T) {
+// TestPausedLeaderIsReplaced measures the same for a leader that stands still, and lets it go on afterwards.
+func TestPausedLeaderIsReplaced(t *testing.T) {
 	testkit.Slow(t)
 	c, l := startLoadedCluster(t, shortTimeout)
 	w := &timeline{t: t, c: c, l: l}
@@ -80,8 +80,8 @@ func TestStoppedLeaderIsReplaced(t *testing.T) {
 	compareReplicas(t, c.Brokers)
 }
 
-// TestRollingRestart restarts all brokers in turn: no client sees an error, and writers hardly wait.
-func TestRollingRestart(t *testing.T) {
+// TestRollingRestartCausesNoClientErrors restarts all brokers in turn: no client sees an error, and writers hardly wait.
+func TestRollingRestartCausesNoClientErrors(t *testing.T) {
 	testkit.Slow(t)
 	c, l := startLoadedCluster(t, longTimeout)
 	var faults []check.Fault

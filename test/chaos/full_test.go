@@ -15,7 +15,7 @@ import (
 )
 
 // Followers are never dropped for their lag here: the full broker has to give way by itself, as leader and as follower.
-func TestOSOneFullDiskOfThreeStopsNoWriter(t *testing.T) {
+func TestOSOneFullDiskOfThreeBlocksNoProducer(t *testing.T) {
 	testkit.NeedsRoot(t)
 	disk := t.TempDir()
 	if err := syscall.Mount("tmpfs", disk, "tmpfs", 0, "size=120m"); err != nil {

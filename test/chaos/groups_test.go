@@ -49,9 +49,9 @@ func (c *committer) run(ctx context.Context, l *load) {
 	}
 }
 
-// TestKilledCoordinatorKeepsItsGroups kills the coordinator of groups under load: no commit that was answered is lost, none
+// TestGroupsSurviveKilledCoordinator kills the coordinator of groups under load: no commit that was answered is lost, none
 // goes back, no group waits longer than five seconds, and members keep their generation.
-func TestKilledCoordinatorKeepsItsGroups(t *testing.T) {
+func TestGroupsSurviveKilledCoordinator(t *testing.T) {
 	testkit.Slow(t)
 	const groups = 12
 	c := newCluster(t, "offsets.topic.num.partitions=6", "group.initial.rebalance.delay.ms=0")

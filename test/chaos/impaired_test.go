@@ -20,7 +20,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-func TestOSClosedPortsAreNamedWhicheverBrokerIsAsked(t *testing.T) {
+func TestOSEveryBrokerReportsBlockedPorts(t *testing.T) {
 	c := startNetworkedCluster(t, 3, "karst.console=true")
 	c.MustKctl("topic", "create", "t", "-p", "3", "-r", "3")
 	closed, others := c.Broker(3), []int{1, 2}
@@ -55,7 +55,7 @@ func TestOSClosedPortsAreNamedWhicheverBrokerIsAsked(t *testing.T) {
 	c.AwaitHealth()
 }
 
-func TestOSUnreachableLeaderLosesTheLeadDespiteAShortLagTime(t *testing.T) {
+func TestOSUnreachableLeaderIsReplacedDespiteShortLagTime(t *testing.T) {
 	c := startNetworkedCluster(t, 3, "replica.lag.time.max.ms=1000")
 	cl, err := kgo.NewClient(kgo.SeedBrokers(c.Bootstrap()...), kgo.DefaultProduceTopic("t"))
 	if err != nil {
@@ -87,7 +87,7 @@ func TestOSUnreachableLeaderLosesTheLeadDespiteAShortLagTime(t *testing.T) {
 	})
 }
 
-func TestOSBrokerThatWasRemovedWhileCutOffStops(t *testing.T) {
+func TestOSBrokerRemovedWhileIsolatedShutsDown(t *testing.T) {
 	c := startNetworkedCluster(t, 4)
 	network.Partition(t, []int{4}, []int{1, 2, 3})
 	c.AwaitFinding("broker-down")

@@ -102,10 +102,10 @@ func (n *nemesis) inject() (string, func()) {
 	}
 }
 
-var duration = flag.Duration("duration", 20*time.Second, "how long TestOSChaosOfFive goes on")
+var duration = flag.Duration("duration", 20*time.Second, "how long TestOSFiveBrokersSurviveRandomFaults goes on")
 
-// TestOSChaosOfFive has what a life lacks: a heavy load, and a quorum of five that is cut in halves.
-func TestOSChaosOfFive(t *testing.T) {
+// TestOSFiveBrokersSurviveRandomFaults has what a life lacks: a heavy load, and a quorum of five that is cut in halves.
+func TestOSFiveBrokersSurviveRandomFaults(t *testing.T) {
 	testkit.NeedsRoot(t)
 	c := startNetworkedCluster(t, 5)
 	l := newLoad(t, c.Bootstrap(), 6)
@@ -130,8 +130,8 @@ func TestOSChaosOfFive(t *testing.T) {
 	compareReplicas(t, c.Brokers)
 }
 
-// TestOSCutLeaderIsReplaced measures how long writers wait when a leader is cut off from everybody.
-func TestOSCutLeaderIsReplaced(t *testing.T) {
+// TestOSIsolatedLeaderIsReplaced measures how long writers wait when a leader is cut off from everybody.
+func TestOSIsolatedLeaderIsReplaced(t *testing.T) {
 	testkit.NeedsRoot(t)
 	c := startNetworkedCluster(t, 3)
 	l := newLoad(t, c.Bootstrap(), 6)
@@ -163,11 +163,11 @@ func TestOSCutLeaderIsReplaced(t *testing.T) {
 }
 
 // partitionDuration is for a run by hand: a cut of 2 minutes, after which gossip has forgotten the dead for long.
-var partitionDuration = flag.Duration("apart", 6*time.Second, "how long TestOSHealedCutIsWholeAgain cuts the network")
+var partitionDuration = flag.Duration("apart", 6*time.Second, "how long TestOSClusterRecoversFromNetworkPartition cuts the network")
 
-// TestOSHealedCutIsWholeAgain cuts one broker off from the others, while clients reach all: what kctl says is what the others
+// TestOSClusterRecoversFromNetworkPartition cuts one broker off from the others, while clients reach all: what kctl says is what the others
 // hold of it. When the network heals, all members see each other again.
-func TestOSHealedCutIsWholeAgain(t *testing.T) {
+func TestOSClusterRecoversFromNetworkPartition(t *testing.T) {
 	testkit.NeedsRoot(t)
 	c := startNetworkedCluster(t, 3)
 	l := newLoad(t, c.Bootstrap(), 6)

@@ -10,7 +10,7 @@ import (
 )
 
 // Clients still reach the leader that is cut off, and ask it for what its successor has written.
-func TestOSSchemasUnderCutsOfTheirLeader(t *testing.T) {
+func TestOSSchemaRegistrySurvivesLeaderIsolation(t *testing.T) {
 	r := startRegistryLoad(t, startNetworkedCluster(t, 3))
 	for range *rounds {
 		r.failLeader("cut", func(id int) {

@@ -170,7 +170,7 @@ func (r *registryLoad) checkSchemas() {
 	r.t.Logf("%d schemas were acknowledged", len(r.acked))
 }
 
-func TestSchemasUnderKillsAndPausesOfTheirLeader(t *testing.T) {
+func TestSchemaRegistrySurvivesLeaderKillsAndPauses(t *testing.T) {
 	testkit.Slow(t)
 	c := newCluster(t)
 	c.Start()

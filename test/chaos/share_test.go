@@ -73,9 +73,9 @@ func drained(ctx context.Context, cl *kgo.Client) bool {
 		func(p kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition) bool { return p.Lag != 0 })
 }
 
-// TestShareGroupUnderFaults kills and stops the group's coordinator, which also leads partitions of the topic and of the
+// TestShareGroupLosesNoRecordDuringFaults kills and stops the group's coordinator, which also leads partitions of the topic and of the
 // share state, and then restarts every broker. No job is lost or stuck, and none is delivered beyond the limit.
-func TestShareGroupUnderFaults(t *testing.T) {
+func TestShareGroupLosesNoRecordDuringFaults(t *testing.T) {
 	testkit.Slow(t)
 	c := newCluster(t, "offsets.topic.num.partitions=3", "share.coordinator.state.topic.num.partitions=3",
 		"group.share.min.record.lock.duration.ms=1000", "group.share.record.lock.duration.ms=2000",

@@ -64,7 +64,7 @@ func dropInbound(t *testing.T, id int) {
 	network.CutOneWay(t, (id+1)%3+1, id)
 }
 
-func TestOSLeaderThatCannotReceiveSendsNobodyBack(t *testing.T) {
+func TestOSStaleLeaderRewindsNoConsumer(t *testing.T) {
 	testkit.NeedsRoot(t)
 	c := startNetworkedCluster(t, 3)
 	l := newLoad(t, c.Bootstrap(), 1)
@@ -101,7 +101,7 @@ func TestOSLeaderThatCannotReceiveSendsNobodyBack(t *testing.T) {
 }
 
 // The request waits in the socket of a stopped coordinator. That cannot receive the news when it continues, either.
-func TestOSCoordinatorThatStoodStillGivesNoOldOffset(t *testing.T) {
+func TestOSPausedCoordinatorReturnsNoStaleOffset(t *testing.T) {
 	testkit.NeedsRoot(t)
 	c := startNetworkedCluster(t, 3)
 	l := newLoad(t, c.Bootstrap(), 1)

@@ -14,10 +14,10 @@ import (
 
 var starve = flag.Duration("starve", 5*time.Second, "how long other processes take the processors from a cluster")
 
-// TestStarvedClusterFencesNobody: for a while there are twice as many busy processes as processors, beside brokers under
+// TestCPUStarvationFencesNoBroker: for a while there are twice as many busy processes as processors, beside brokers under
 // load. Nobody is taken for dead. How often the metadata log changes its leader is told, and not judged: other guests of the
 // machine may take more than the lease of 250 ms.
-func TestStarvedClusterFencesNobody(t *testing.T) {
+func TestCPUStarvationFencesNoBroker(t *testing.T) {
 	testkit.Slow(t)
 	c, l := startLoadedCluster(t, longTimeout)
 	was, fenced := quorumLeadership(t, c), fenceCount(c)

@@ -90,7 +90,7 @@ func (a *streamsApp) step() (even bool) {
 }
 
 // Each fault hits the coordinator while a member still runs tasks that it was told to give up.
-func TestStreamsGroupOutlivesItsCoordinators(t *testing.T) {
+func TestStreamsGroupSurvivesCoordinatorFailures(t *testing.T) {
 	testkit.Slow(t)
 	c := newCluster(t, "offsets.topic.num.partitions=1", "group.streams.initial.rebalance.delay.ms=0",
 		"group.streams.assignment.interval.ms=0", "group.streams.session.timeout.ms=600000")

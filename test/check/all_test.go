@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestAllHoldsEachProducerToItsGuarantees(t *testing.T) {
+func TestAllChecksEachProducersGuarantees(t *testing.T) {
 	for name, c := range map[string]struct {
 		sender Write   // of the values 1 and 2
 		log    []int64 // the value at each offset; 0 leaves it out

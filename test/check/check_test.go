@@ -88,9 +88,9 @@ func live(h History) []Anomaly {
 	return Liveness(h, LivenessOptions{Faults: []Fault{{"kill", 10 * time.Second, 20 * time.Second}}, Grace: 10 * time.Second, MaxLatency: 30 * time.Second})
 }
 
-// TestAnomalies holds each judge to the smallest history that is bad in one way, and to one that is as near to it as a
+// TestCheckersDetectEachAnomaly holds each judge to the smallest history that is bad in one way, and to one that is as near to it as a
 // good one can be.
-func TestAnomalies(t *testing.T) {
+func TestCheckersDetectEachAnomaly(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		checker func(History) []Anomaly
@@ -377,8 +377,8 @@ func TestAnomalies(t *testing.T) {
 	}
 }
 
-// TestIllegal: in Kafka's model writes of concurrent transactions may lie in any order.
-func TestIllegal(t *testing.T) {
+// TestIllegalAllowsWriteCycles: in Kafka's model writes of concurrent transactions may lie in any order.
+func TestIllegalAllowsWriteCycles(t *testing.T) {
 	all := []Anomaly{{Kind: WriteCycle}, {Kind: CyclicFlow}, {Kind: MixedCycle}, {Kind: RealTimeViolation}}
 	if d := cmp.Diff([]Anomaly{all[1], all[3]}, Illegal(all)); d != "" {
 		t.Error(d)
@@ -399,8 +399,8 @@ func TestGapsAreMeasuredFromTheFirstAttempt(t *testing.T) {
 	}
 }
 
-// TestHistorySurvivesItsFile: what was noted is what is loaded, even if the last line is cut off.
-func TestHistorySurvivesItsFile(t *testing.T) {
+// TestHistoryFileRoundTrips: what was noted is what is loaded, even if the last line is cut off.
+func TestHistoryFileRoundTrips(t *testing.T) {
 	var file bytes.Buffer
 	r := NewRecorder(&file)
 	w := wrote(1, 0)
@@ -426,7 +426,7 @@ func TestHistorySurvivesItsFile(t *testing.T) {
 	}
 }
 
-func TestPayloadsShowDamage(t *testing.T) {
+func TestPayloadCorruptionIsDetected(t *testing.T) {
 	for v := range int64(300) {
 		p := Payload(v << 20)
 		if got, err := Value(p); err != nil || got != v<<20 {

@@ -17,7 +17,7 @@ func wantKinds(t *testing.T, name string, found []Anomaly, want string) {
 	}
 }
 
-func TestReadersGetWhatTheyAreOwed(t *testing.T) {
+func TestDeliveriesDetectsMissedLateAndReplayedRecords(t *testing.T) {
 	p := Partition{Topic: "t"}
 	writes := []Write{
 		{Value: 1, Partition: p, Invoke: 10, Complete: 11, Outcome: OK},

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestRecordsGoInTimeAndStayGone(t *testing.T) {
+func TestRetentionDetectsEarlyLateAndUndoneDeletions(t *testing.T) {
 	for _, c := range []struct {
 		name      string
 		compacted bool
@@ -45,7 +45,7 @@ func TestRecordsGoInTimeAndStayGone(t *testing.T) {
 	}
 }
 
-func TestANewReplicaMayCompactLater(t *testing.T) {
+func TestRebuiltReplicaMayCompactLater(t *testing.T) {
 	r, now := Retention{Compacted: true, Slack: 5 * time.Second}, time.Unix(100, 0)
 	r.AddWrite(now, 0, now, "k", false)
 	r.AddWrite(now, 1, now, "k", false)

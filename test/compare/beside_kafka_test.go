@@ -88,7 +88,7 @@ func newComparison(t *testing.T) comparison {
 	return c
 }
 
-func TestBesideKafkaAndARelease(t *testing.T) {
+func TestCompareWithKafkaAndARelease(t *testing.T) {
 	c, machine := newComparison(t), machineText(t)
 	t.Logf("machine:\n%s", machine)
 	publish(t, "machine", machine)

@@ -20,7 +20,7 @@ func (s *fakeTB) Failed() bool                    { return s.failed }
 func (s *fakeTB) Logf(format string, args ...any) { s.log += fmt.Sprintf(format, args...) }
 func (s *fakeTB) Errorf(string, ...any)           { s.failed = true }
 
-func TestLogMarksAMissedGoalAndNoTestFails(t *testing.T) {
+func TestMissedGoalIsLoggedWithoutFailingTheTest(t *testing.T) {
 	s := &fakeTB{TB: t}
 	f := newMetricTable(s, "a")
 	f.add("idle", 2.45, "%").atMost(2)
@@ -41,7 +41,7 @@ func TestLogMarksAMissedGoalAndNoTestFails(t *testing.T) {
 	}
 }
 
-func TestLogTellsOfABrokenRun(t *testing.T) {
+func TestLogReportsAFailedRun(t *testing.T) {
 	s := &fakeTB{TB: t}
 	newMetricTable(s, "new").add("start", 44, "ms")
 	s.Errorf("the broker has ended")
@@ -51,7 +51,7 @@ func TestLogTellsOfABrokenRun(t *testing.T) {
 	}
 }
 
-func TestPageDigits(t *testing.T) {
+func TestNumberFormatting(t *testing.T) {
 	for v, want := range map[float64]string{
 		0: "0", 0.00314: "0.0031", 0.1: "0.10", 0.996: "1.0", 1: "1.00", 9.996: "10.0", 562.4: "562",
 		999.6: "1,000", 2_865_936: "2,870,000", -1.5: "-1.50", math.Inf(1): "+Inf",

@@ -35,7 +35,7 @@ func (c cost) String() string {
 // Both copy from the same Kafka into a new Karst broker. The figures favour MirrorMaker 2: its time
 // and CPU count from the first copied record, without its start, and without the broker that it
 // writes to. Karst's count from the command on, and are those of the whole broker.
-func TestMirrorBesideMirrorMaker(t *testing.T) {
+func TestMirrorComparedWithMirrorMaker(t *testing.T) {
 	f, kafka := newMetricTable(t, "mirror"), startKafka(t)
 	f.baseline = "MirrorMaker 2"
 	source := connect(t, kafka)

@@ -41,7 +41,7 @@ var (
 // A consumer reads old records from the disk as fast as it can, while another stays at the tail of
 // a second topic. The first stands for a program on another machine: it runs in a process of its
 // own, only on idle processors.
-func TestReplayBesideTailReaders(t *testing.T) {
+func TestTailLatencyDuringAReplay(t *testing.T) {
 	if addr := os.Getenv("KARST_REPLAY_FROM"); addr != "" {
 		if *replayClient {
 			replayRecords(t, addr, "old")

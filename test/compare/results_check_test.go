@@ -26,7 +26,7 @@ func block(name string, results ...result) string {
 	return perfpage.StartMarker(name) + perfpage.Markdown(resultsTable(results, "Karst", "Kafka")) + perfpage.EndMarker
 }
 
-func TestTableTakesRatiosWithinRounds(t *testing.T) {
+func TestTableComputesRatiosWithinRounds(t *testing.T) {
 	slow := result{"sync", gauge{name: "p99", unit: "ms", within: 5}, []float64{8}, []float64{2}, nil}
 	bulk := result{"bulk", gauge{name: "MB/s", oursAtLeast: 55}, []float64{20}, []float64{2}, nil}
 	table := perfpage.Markdown(tableWithGoals(append(someResults(), slow, bulk), "Karst", "Kafka", "old"))
@@ -47,7 +47,7 @@ func TestTableTakesRatiosWithinRounds(t *testing.T) {
 	}
 }
 
-func TestOnlyALossBeyondTheNoiseIsARegression(t *testing.T) {
+func TestOnlyASlowdownBeyondTheNoiseIsARegression(t *testing.T) {
 	for _, c := range []struct {
 		why, metric   string
 		ours, earlier []float64
@@ -103,14 +103,14 @@ func TestDefaultsPairKarstWithSyncsAndKafkaWithout(t *testing.T) {
 const manualPage, readme = "../../docs/performance.md", "../../README.md"
 
 // With -page it first writes the README's table.
-func TestREADMEFollowsThePage(t *testing.T) {
+func TestREADMEMatchesThePerformancePage(t *testing.T) {
 	summarize(t)
 	if want := headline(readFile(t, manualPage)); !strings.Contains(readFile(t, readme), want) {
 		t.Errorf("run this test with -page %s, so that the README has\n%s", manualPage, want)
 	}
 }
 
-func TestPageHasNoGoals(t *testing.T) {
+func TestPerformancePageHasNoGoals(t *testing.T) {
 	if found := regexp.MustCompile(`(?i).*\b(goals?|missed)\b.*`).FindString(readFile(t, manualPage)); found != "" {
 		t.Error("goals belong in the log: ", found)
 	}

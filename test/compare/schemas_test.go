@@ -125,7 +125,7 @@ func TestRegistryWithTenThousandSchemas(t *testing.T) {
 }
 
 // The two topics take turns, and the median ratio of their times counts.
-func TestValidationOfIDsBesideNone(t *testing.T) {
+func TestOverheadOfSchemaIDValidation(t *testing.T) {
 	f := newMetricTable(t, "schema-ids")
 	k := startKarst(t)
 	cl := connect(t, k.addr)

@@ -34,7 +34,7 @@ func startWith(t *testing.T, settings ...string) (*proc.Cluster, *kgo.Client) {
 	return c, connect(t, c.Broker(1).Addr, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 }
 
-func TestTieringFromADistantStore(t *testing.T) {
+func TestTieringWithAHighLatencyStore(t *testing.T) {
 	f := newMetricTable(t, "distant-store")
 	store, settings := s3test.Start(t), []string{"log.retention.check.interval.ms=1000"}
 	for name, value := range store.Settings() {
@@ -53,7 +53,7 @@ func TestTieringFromADistantStore(t *testing.T) {
 
 // The producer writes 32 MB/s, so a piece is uploaded every two seconds. Spans with and without
 // uploads alternate. The store shares the broker's disk.
-func TestTieringBesideAProducer(t *testing.T) {
+func TestProduceLatencyDuringTiering(t *testing.T) {
 	f := newMetricTable(t, "uploads")
 	f.baseline = "without uploads"
 	cluster, c := startWith(t, "karst.store=file://"+t.TempDir(), "remote.log.manager.task.interval.ms=1000")
@@ -104,7 +104,7 @@ func percentile99(d []time.Duration) time.Duration {
 }
 
 // One partition in a hundred has records. A producer commits all the time.
-func TestBackupHoldsCommitsBriefly(t *testing.T) {
+func TestBackupDelaysCommitsOnlyBriefly(t *testing.T) {
 	const backups, perTopic = 5, 1000
 	f := newMetricTable(t, "backup")
 	cluster, c := startWith(t, "karst.store=file://"+t.TempDir(), "karst.backup=true", "karst.backup.interval.ms=0")

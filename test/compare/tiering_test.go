@@ -36,7 +36,7 @@ type tiering struct{ inSync, readMBps float64 }
 // Both run two brokers and tier to a directory. Kafka has its defaults, but for shorter intervals
 // and segments, which only shorten the preparation. Its time to get in sync grows with the data,
 // and a tenth of that is enough for the goal.
-func TestTieringBesideKafka(t *testing.T) {
+func TestTieringComparedWithKafka(t *testing.T) {
 	f := newMetricTable(t, "tiering")
 	var ours, theirs tiering
 	t.Run("karst", func(t *testing.T) {

@@ -35,7 +35,7 @@ func lastOnVolume(t *testing.T, brokers int) (*proc.Cluster, *volumes, target) {
 	return c, v, first
 }
 
-func TestSlowDiskIsToldAndAQuotaRelievesIt(t *testing.T) {
+func TestSlowDiskIsReportedAndAQuotaRelievesIt(t *testing.T) {
 	c, v, first := lastOnVolume(t, 1)
 	v.limit(t, volumeModel{10e6, 3000, time.Millisecond})
 	ctx, stop := context.WithCancel(t.Context())

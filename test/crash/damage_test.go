@@ -87,7 +87,7 @@ func changeByte(dir string) error {
 	return os.WriteFile(segment(dir, 4), p, 0o644)
 }
 
-func TestDamageOfTheOnlyCopyIsReportedAndRepaired(t *testing.T) {
+func TestCorruptionOfTheOnlyReplicaIsReportedAndRepaired(t *testing.T) {
 	testkit.Slow(t)
 	cases := map[string]struct {
 		corruption func(dir string) error
@@ -187,7 +187,7 @@ func TestRollbackToThePreviousReleaseReportsNoCorruption(t *testing.T) {
 	}
 }
 
-func TestDoctorNamesALogThatCannotBeOpened(t *testing.T) {
+func TestDoctorReportsALogThatCannotBeOpened(t *testing.T) {
 	testkit.Slow(t)
 	b := proc.New(t, proc.Options{})
 	b.Start()

@@ -36,7 +36,7 @@ func dropCacheAndCorruptJournal(dir string) error {
 }
 
 // The start salvages the journal, and the broker copies what that has lost.
-func TestDamagedJournalOfAReplicaLosesNothing(t *testing.T) {
+func TestCorruptJournalOfAReplicaLosesNothing(t *testing.T) {
 	testkit.Slow(t)
 	const partitions, each = 6, 8
 	c := proc.NewCluster(t, 3)

@@ -37,7 +37,7 @@ var disasters = []func(*scenario){
 	(*scenario).restoreSome,
 }
 
-func TestOlderDisks(t *testing.T) {
+func TestClusterRecoversFromDiskRollback(t *testing.T) {
 	testkit.Slow(t)
 	for seed := *first; seed < *first+*seeds; seed++ {
 		t.Run(strconv.Itoa(seed), func(t *testing.T) {

@@ -131,7 +131,7 @@ func (s *testCluster) snapshot(dir string) (restore func()) {
 	}
 }
 
-func TestRecoveryEndsTransactionsAsOtherBrokersMarkersSay(t *testing.T) {
+func TestRecoveryEndsTransactionsAccordingToOtherBrokersMarkers(t *testing.T) {
 	withBothProtocols(t, 3, func(s *testCluster) {
 		p := s.write(s.producer("x"), "committed")
 		undecided := s.write(s.producer("y"), "undecided")
@@ -159,7 +159,7 @@ func TestRecoveryEndsTransactionsAsOtherBrokersMarkersSay(t *testing.T) {
 	})
 }
 
-func TestLogThatIsAheadOfTheMetadata(t *testing.T) {
+func TestTransactionsInALogThatIsAheadOfTheMetadata(t *testing.T) {
 	for _, recovers := range []bool{false, true} {
 		t.Run(fmt.Sprint("recovers=", recovers), func(t *testing.T) {
 			withBothProtocols(t, 1, func(s *testCluster) { logAhead(s, recovers) })
@@ -194,7 +194,7 @@ func logAhead(s *testCluster, recovers bool) {
 	})
 }
 
-func TestTransactionOutlivesAKill(t *testing.T) {
+func TestTransactionSurvivesAKill(t *testing.T) {
 	withBothProtocols(t, 1, func(s *testCluster) {
 		p := s.producer("x")
 		s.commit(s.write(p, "first"))

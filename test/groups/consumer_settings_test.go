@@ -18,7 +18,7 @@ func startRawClient(t *testing.T, opts ...karsttest.Option) *rawClient {
 	return w
 }
 
-func TestBrokerMakesTheMemberIDInVersionZero(t *testing.T) {
+func TestBrokerGeneratesTheMemberIDInVersionZero(t *testing.T) {
 	w := startRawClient(t)
 	w.client = w.dial(kgo.MaxVersions(kversion.V3_9_0()))
 	a := w.join("")
@@ -27,7 +27,7 @@ func TestBrokerMakesTheMemberIDInVersionZero(t *testing.T) {
 	}
 }
 
-func TestSettingsOfOneConsumerGroup(t *testing.T) {
+func TestPerGroupConsumerSettings(t *testing.T) {
 	w := startRawClient(t, karsttest.Setting("group.consumer.min.heartbeat.interval.ms", "1"),
 		karsttest.Setting("group.consumer.min.session.timeout.ms", "1"), karsttest.Setting("group.consumer.session.timeout.ms", "3600000"),
 		karsttest.Setting("group.consumer.max.session.timeout.ms", "3600000"))
@@ -45,7 +45,7 @@ func TestSettingsOfOneConsumerGroup(t *testing.T) {
 	})
 }
 
-func TestConsumerProtocolCanBeSwitchedOff(t *testing.T) {
+func TestConsumerProtocolCanBeDisabled(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Setting("group.coordinator.rebalance.protocols", "classic"))
 	w := &rawClient{t: t, group: "g", addr: b.Bootstrap()[0]}
 	w.client = w.dial()
@@ -54,7 +54,7 @@ func TestConsumerProtocolCanBeSwitchedOff(t *testing.T) {
 	}
 }
 
-func TestConsumerGroupsHideTopicsWithoutTheRightToDescribe(t *testing.T) {
+func TestConsumerGroupsHideTopicsWithoutDescribePermission(t *testing.T) {
 	w := startRawClient(t, karsttest.Topic("wide-open", 1), karsttest.Setting("allow.everyone.if.no.acl.found", "true"),
 		karsttest.Setting("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"))
 	deny := kadm.NewACLs().Deny("User:ANONYMOUS").Topics(w.topic).ResourcePatternType(kadm.ACLPatternLiteral).Operations(kadm.OpAll)

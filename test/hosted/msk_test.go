@@ -13,7 +13,7 @@ import (
 const atMSK = `msk() { KCTL_BOOTSTRAP_SERVER= kctl "$@" --command-config source.properties; }
 	`
 
-func TestALimitOnNewConnectionsIsWaitedFor(t *testing.T) {
+func TestConnectionRateLimitIsWaitedOut(t *testing.T) {
 	testkit.SlowParallel(t)
 	m := startMigration(t, services[0])
 	m.iam.SetRateLimit(0)
@@ -33,7 +33,7 @@ func TestALimitOnNewConnectionsIsWaitedFor(t *testing.T) {
 	m.wantMatch(m.sh("at_source consume shop.carts -s start --exit"), "(?m)^a\nb$")
 }
 
-func TestAFailingAWSProfileIsNamedAndTheRoleIsUsed(t *testing.T) {
+func TestFailingAWSProfileIsReportedAndTheRoleIsUsed(t *testing.T) {
 	testkit.SlowParallel(t)
 	m := startMigration(t, services[0])
 	m.sh(`mkdir ~/.aws; printf '[default]\ncredential_process = false canary\n' >~/.aws/config

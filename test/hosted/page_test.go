@@ -57,7 +57,7 @@ type migration struct {
 	orders        int    // how many have been written
 }
 
-func TestMovePageThroughEachImitation(t *testing.T) {
+func TestMigrationGuideWithEachFakeService(t *testing.T) {
 	testkit.Slow(t)
 	text, err := os.ReadFile("../../docs/migration.md")
 	if err != nil {

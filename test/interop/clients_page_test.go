@@ -43,8 +43,8 @@ func TestClientsPage(t *testing.T) {
 	}
 }
 
-// TestPytestFixtureOfTheManual expects the fixture to give each test an empty broker.
-func TestPytestFixtureOfTheManual(t *testing.T) {
+// TestPytestFixtureInTheManual expects the fixture to give each test an empty broker.
+func TestPytestFixtureInTheManual(t *testing.T) {
 	const tests string = `import pytest
 from confluent_kafka import Consumer, Producer
 
@@ -64,7 +64,7 @@ def test_round_trip(bootstrap_servers, value):
 		`printf %s "$1" >conftest.py; printf %s '`+tests+`' >test_orders.py; pytest`)
 }
 
-func TestDuckDBRecipeOfTheManual(t *testing.T) {
+func TestDuckDBRecipeInTheManual(t *testing.T) {
 	const records string = `{"key":null,"value":{"status":"payé","total":1.25},"headers":[["h","v"]]}
 {"key":"a","value":{"status":"payé","total":2}}
 {"key":"a","value":null}

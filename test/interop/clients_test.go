@@ -55,7 +55,7 @@ func compare(t *testing.T, records []got) {
 	}
 }
 
-func TestSarama(t *testing.T) {
+func TestSaramaRoundTrip(t *testing.T) {
 	t.Parallel()
 	for _, version := range []sarama.KafkaVersion{sarama.V0_11_0_0, sarama.V2_4_0_0, sarama.V2_8_0_0, sarama.V4_0_0_0} {
 		for _, codec := range []sarama.CompressionCodec{
@@ -166,7 +166,7 @@ func saramaRoundTrip(t *testing.T, version sarama.KafkaVersion, codec sarama.Com
 	}
 }
 
-func TestKafkaGo(t *testing.T) {
+func TestKafkaGoRoundTrip(t *testing.T) {
 	t.Parallel()
 	s := serve(t)
 	topic := topicName(t)
@@ -371,8 +371,8 @@ func TestApacheConsoleTools(t *testing.T) {
 	compare(t, records)
 }
 
-// TestApacheReadsOurFiles lets Kafka's own log dump tool walk every file of a stopped broker.
-func TestApacheReadsOurFiles(t *testing.T) {
+// TestKafkaDumpToolReadsOurFiles lets Kafka's own log dump tool walk every file of a stopped broker.
+func TestKafkaDumpToolReadsOurFiles(t *testing.T) {
 	s := serve(t, "--set", "log.segment.bytes=1048576")
 	topic := topicName(t)
 	var in strings.Builder

@@ -19,9 +19,9 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// TestApacheReadsOurCompactedFiles lets Kafka's own log dump tool walk what compaction left of batches of every codec,
+// TestKafkaDumpToolReadsOurCompactedFiles lets Kafka's own log dump tool walk what compaction left of batches of every codec,
 // with tombstones, and a consumer see the last value of each key.
-func TestApacheReadsOurCompactedFiles(t *testing.T) {
+func TestKafkaDumpToolReadsOurCompactedFiles(t *testing.T) {
 	s := serve(t, "--set", "log.segment.bytes=1048576", "--set", "log.cleaner.backoff.ms=500", "--set", "log.cleaner.min.cleanable.ratio=0.01",
 		"--set", "log.cleanup.policy=compact", "--set", "log.cleaner.delete.retention.ms=0", "--set", "num.partitions=1")
 	topic := topicName(t)

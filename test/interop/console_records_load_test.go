@@ -9,13 +9,13 @@ import (
 )
 
 var (
-	loadRecords    = flag.Int("load-records", 10_000_000, "records of 100 bytes in TestAKeyIsFoundAmongMillions")
+	loadRecords    = flag.Int("load-records", 10_000_000, "records of 100 bytes in TestConsoleFindsAKeyAmongMillionsOfRecords")
 	loadPartitions = flag.Int("load-partitions", 12, "partitions of their topic")
 )
 
-// TestAKeyIsFoundAmongMillions measures time, so it needs a quiet machine. The key is in the oldest
+// TestConsoleFindsAKeyAmongMillionsOfRecords measures time, so it needs a quiet machine. The key is in the oldest
 // record, which the search reaches last.
-func TestAKeyIsFoundAmongMillions(t *testing.T) {
+func TestConsoleFindsAKeyAmongMillionsOfRecords(t *testing.T) {
 	c := startRecordsConsole(t)
 	c.kctl("", fmt.Sprint("topic create big -p ", *loadPartitions))
 	c.kctl("needle\n", "produce big -k customer-17")

@@ -67,7 +67,7 @@ func onNetwork(t *testing.T, script string, want ...string) {
 	}
 }
 
-func TestKcatWorksWithEachDefaultStart(t *testing.T) {
+func TestKcatWorksWithEachDefaultServeCommand(t *testing.T) {
 	for _, c := range []struct{ name, script, want string }{
 		{"every interface", `start k1 'kctl serve --listen 0.0.0.0:9092'; ready 1; check k2 192.0.2.1 192.0.2.1`, "at k1:9092"},
 		{"no host and no name", `start nameless 'KAFKA_LISTENERS=PLAINTEXT://:9092 kctl serve'; ready 1; check k2 192.0.2.4 192.0.2.4`, "at 192.0.2.4:9092"},
@@ -89,7 +89,7 @@ func TestKcatWorksWithEachDefaultStart(t *testing.T) {
 	}
 }
 
-func TestExamplesOfServeWorkAsPrinted(t *testing.T) {
+func TestServeExamplesWorkAsPrinted(t *testing.T) {
 	_, help, _ := strings.Cut(strings.ToLower(run(t, nil, kctl(t), "serve", "--help")), "examples")
 	const files = `mkdir k1/kafka; printf 'listeners=PLAINTEXT://:9092\nlog.dirs=logs\n' | tee k1/server.properties >k1/kafka/server.properties; `
 	examples := 0
@@ -113,7 +113,7 @@ func TestExamplesOfServeWorkAsPrinted(t *testing.T) {
 }
 
 // Each example of kafka-server-start is ended by one of kafka-server-stop.
-func TestExamplesOfKafkasServerScriptsWorkAsPrinted(t *testing.T) {
+func TestKafkaServerScriptExamplesWorkAsPrinted(t *testing.T) {
 	examples := func(command string) []string {
 		_, text, _ := strings.Cut(run(t, nil, kctl(t), command, "--help"), "Examples:")
 		text, _, _ = strings.Cut(text, "\nDetails:\n")

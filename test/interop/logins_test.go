@@ -46,9 +46,9 @@ type authAttempt struct {
 	want                                  string
 }
 
-// TestLogins tries every way to log in with a right and a wrong secret. Only alice may write, so a stored record proves
+// TestEveryClientAuthenticatesWithEveryMechanism tries every way to log in with a right and a wrong secret. Only alice may write, so a stored record proves
 // the principal.
-func TestLogins(t *testing.T) {
+func TestEveryClientAuthenticatesWithEveryMechanism(t *testing.T) {
 	all, admin := securedBroker(t)
 	python := []string{tool(t, "PYTHON"), filepath.Join("clients", "logins.py")}
 	for _, c := range []struct {

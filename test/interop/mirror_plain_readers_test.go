@@ -14,7 +14,7 @@ import (
 
 // kafka-go and kafka-python 2.0 hand a control record to the application as a message. The producer
 // that has written to Karst before the mirror has the same id as the one at the source.
-func TestReadersThatSkipNoMarkersReadTheSameAfterACutOver(t *testing.T) {
+func TestClientsThatExposeControlRecordsReadTheSameAfterCutover(t *testing.T) {
 	t.Parallel()
 	const topic, last = "orders", "after the cut-over"
 	k, karst := newRealKafka(t, kafka4), serve(t).Addr

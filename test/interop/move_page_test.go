@@ -26,9 +26,9 @@ type migrationPage struct {
 	commands string            // where kctl goes without -b
 }
 
-// TestMovePage runs every shell block of docs/migration.md in order: it mirrors a real Kafka, cuts
+// TestMigrationGuide runs every shell block of docs/migration.md in order: it mirrors a real Kafka, cuts
 // over and goes back, and then imports that Kafka's directory and goes back again.
-func TestMovePage(t *testing.T) {
+func TestMigrationGuide(t *testing.T) {
 	t.Parallel()
 	p := &migrationPage{
 		realKafka: newRealKafka(t, kafka4, "num.partitions=1"), home: t.TempDir(),

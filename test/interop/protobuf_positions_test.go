@@ -47,7 +47,7 @@ type namedRecord struct {
 // Records go between Confluent's serializers, kctl and HTTP, with the settings that the manual
 // calls safe. The subject of each topic begins with the file's text, except where JavaScript
 // registers its own.
-func TestProtobufPositions(t *testing.T) {
+func TestProtobufMessageIndexesMatchConfluentSerializers(t *testing.T) {
 	t.Parallel()
 	s := serve(t)
 	run(t, nil, kctl(t), "cluster", "health", "--wait", "-b", s.Addr)

@@ -26,9 +26,9 @@ var toolClass = map[string]string{
 	"kafka-leader-election":     "org.apache.kafka.tools.LeaderElectionCommand",
 }
 
-// TestRunbookBesideKafkasTools goes through a runbook twice, once with Kafka's own tools and once with kctl under their
+// TestRunbookOutputMatchesKafkaTools goes through a runbook twice, once with Kafka's own tools and once with kctl under their
 // names, each with a topic and a group of its own, and compares what is printed and how it ends.
-func TestRunbookBesideKafkasTools(t *testing.T) {
+func TestRunbookOutputMatchesKafkaTools(t *testing.T) {
 	jars := tool(t, "KAFKA_JARS")
 	s := serve(t, "--set", "group.initial.rebalance.delay.ms=0")
 	dir := t.TempDir()

@@ -29,7 +29,7 @@ func shopOrders(language string) []string {
 
 // The serializers of three languages register the schemas, write the orders and read them back.
 // The broker validates them, and kctl and the console show and find them.
-func TestSerializers(t *testing.T) {
+func TestConfluentSerializersRoundTrip(t *testing.T) {
 	t.Parallel()
 	s := serve(t, "--set", "group.initial.rebalance.delay.ms=0", "--set", "offsets.topic.num.partitions=1")
 	console, registry := "http://"+s.HTTP, "http://"+s.HTTP+"/registry"

@@ -20,9 +20,9 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// TestSignOnPage gives a broker every block of settings in docs/oauth-sso.md, runs the page's
+// TestSingleSignOnGuide gives a broker every block of settings in docs/oauth-sso.md, runs the page's
 // commands, and signs on at oidc-provider. Only addresses and paths are replaced.
-func TestSignOnPage(t *testing.T) {
+func TestSingleSignOnGuide(t *testing.T) {
 	ca, free, other := certstest.NewCA("company"), proc.FreeAddrs(t), proc.FreeAddrs(t)
 	plain, console, withTokens, provider := free[0], free[1], free[2], free[3]
 	pair := ca.Issue("server", func(c *x509.Certificate) {

@@ -73,7 +73,7 @@ func (t *topic) compactionExplains(partition int32, differences int64) bool {
 	return !t.policy().compact && t.compactedSince(time.Time{})
 }
 
-func TestEarlierCompactionExplainsNoLaterDifference(t *testing.T) {
+func TestPastCompactionExplainsOnlyOlderMirrorDifferences(t *testing.T) {
 	topic := topicWith(cleanupPolicy{compact: true}, "a", "a", "a")
 	topic.policies = append(topic.policies, policyPeriod{})
 	topic.markMirrored(at(1))
@@ -82,7 +82,7 @@ func TestEarlierCompactionExplainsNoLaterDifference(t *testing.T) {
 	}
 }
 
-func TestIntendedAlarmsHaveASubjectAndAnEnd(t *testing.T) {
+func TestExpectedAlarmsAreLimitedToASubjectAndAPeriod(t *testing.T) {
 	l := &model{topics: map[string]*topic{jobs: topicWith(cleanupPolicy{}), clicks: topicWith(cleanupPolicy{retention: time.Second})}}
 	for _, c := range []struct{ id, intended, other string }{
 		{"retention-held", "clicks-0 on broker 1", "jobs-0 on broker 1"},
@@ -101,7 +101,7 @@ func TestIntendedAlarmsHaveASubjectAndAnEnd(t *testing.T) {
 	}
 }
 
-func TestTrimExcusesAMirrorOnlyForAWhile(t *testing.T) {
+func TestTrimExemptsAMirrorOnlyTemporarily(t *testing.T) {
 	topic := topicWith(cleanupPolicy{})
 	want := func(when string, excused bool) {
 		t.Helper()
@@ -118,7 +118,7 @@ func TestTrimExcusesAMirrorOnlyForAWhile(t *testing.T) {
 	want("at the other site", true)
 }
 
-func TestMoveExcusesOnlyGapsAmongEarlierRecords(t *testing.T) {
+func TestSiteSwitchAllowsGapsOnlyAmongEarlierRecords(t *testing.T) {
 	for moved, want := range map[int]string{0: "lost", 2: ""} {
 		topic := topicWith(cleanupPolicy{retention: time.Second}, "a", "b", "c")
 		topic.switchSite(nil, at(moved))
@@ -126,7 +126,7 @@ func TestMoveExcusesOnlyGapsAmongEarlierRecords(t *testing.T) {
 	}
 }
 
-func TestReturnMayDiscardOnlyWhatWasUnderCompaction(t *testing.T) {
+func TestFailbackMayDiscardOnlyCompactableRecords(t *testing.T) {
 	topic := topicWith(cleanupPolicy{compact: true}, "a", "a", "a")
 	topic.policies = append(topic.policies, policyPeriod{})
 	topic.markMirrored(at(1))
@@ -135,7 +135,7 @@ func TestReturnMayDiscardOnlyWhatWasUnderCompaction(t *testing.T) {
 	wantProblem(t, "a later one", topic.checkFailback(before, logWith(topic, 0, 3, 0, 1)), "discarded")
 }
 
-func TestWriteWithoutAnAnswerMayArriveOnlyForAWhile(t *testing.T) {
+func TestUnacknowledgedWriteMayAppearOnlyForALimitedTime(t *testing.T) {
 	for absent, want := range map[int]string{30: "", 600: "undead"} {
 		topic := topicWith(cleanupPolicy{}, "a")
 		topic.writes[1].Outcome, topic.writes[1].Offset = check.Unknown, -1

@@ -87,7 +87,7 @@ func (h *starvationMeter) lost(since time.Time) (sum time.Duration) {
 // starved reports whether the test has lost over a fifth of the time since then.
 func (h *starvationMeter) starved(since time.Time) bool { return h.lost(since) > time.Since(since)/5 }
 
-func TestStarvationIsAShareOfTheTime(t *testing.T) {
+func TestStarvationIsRelativeToThePeriod(t *testing.T) {
 	now := time.Now()
 	h := starvationMeter{delays: []schedulingDelay{{now.Add(-time.Hour), time.Minute}, {now, 20 * time.Second}}}
 	if !h.starved(now.Add(-time.Minute)) || h.starved(now.Add(-10*time.Minute)) {

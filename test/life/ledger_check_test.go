@@ -48,7 +48,7 @@ func wantProblem(t *testing.T, what string, problems []string, kind string) {
 	}
 }
 
-func TestRecordsGoOnlyByTheirPolicy(t *testing.T) {
+func TestRecordsAreDeletedOnlyByTheirCleanupPolicy(t *testing.T) {
 	for what, c := range map[string]struct {
 		policy  cleanupPolicy
 		start   int64
@@ -69,7 +69,7 @@ func TestRecordsGoOnlyByTheirPolicy(t *testing.T) {
 	}
 }
 
-func TestCopyMayHaveAGapOnlyWhereRecordsHaveExpired(t *testing.T) {
+func TestMirrorMayHaveAGapOnlyWhereRecordsHaveExpired(t *testing.T) {
 	for retention, want := range map[time.Duration]string{time.Second: "", time.Hour: "lost"} {
 		topic := topicWith(cleanupPolicy{retention: retention}, "a", "b", "c")
 		logs := logWith(topic, 0, 3, 0, 2)
@@ -78,7 +78,7 @@ func TestCopyMayHaveAGapOnlyWhereRecordsHaveExpired(t *testing.T) {
 	}
 }
 
-func TestWriteWithoutAnAnswerExcusesNoMissingKey(t *testing.T) {
+func TestUnacknowledgedWriteDoesNotExplainAMissingKey(t *testing.T) {
 	topic := topicWith(cleanupPolicy{compact: true}, "a", "a")
 	topic.writes[2].Outcome = check.Unknown
 	wantProblem(t, "the first value", topic.checkLogs(logWith(topic, 0, 2, 0), at(60), at(60)), "")
@@ -86,7 +86,7 @@ func TestWriteWithoutAnAnswerExcusesNoMissingKey(t *testing.T) {
 	wantProblem(t, "no value", topic.checkLogs(logWith(topic, 0, 2), at(60), at(60)), "lost")
 }
 
-func TestCommittedRecordsMayHideOnlyForAWhile(t *testing.T) {
+func TestCommittedRecordsMayStayAboveTheLSOOnlyBriefly(t *testing.T) {
 	topic := topicWith(cleanupPolicy{}, "a", "b")
 	topic.writes[2].Txn = 2
 	logs := logWith(topic, 0, 2, 0)
@@ -96,7 +96,7 @@ func TestCommittedRecordsMayHideOnlyForAWhile(t *testing.T) {
 	wantProblem(t, "never given a marker", topic.checkLogs(logs, at(90), at(90)), "lost")
 }
 
-func TestLiftedPolicyExcusesOnlyWhatItCouldRemove(t *testing.T) {
+func TestFormerCleanupPolicyExplainsOnlyWhatItCouldRemove(t *testing.T) {
 	for _, p := range []cleanupPolicy{{retention: time.Second}, {compact: true}} {
 		topic := topicWith(p, "a", "a", "a", "a")
 		topic.policies = append(topic.policies, policyPeriod{})
@@ -106,7 +106,7 @@ func TestLiftedPolicyExcusesOnlyWhatItCouldRemove(t *testing.T) {
 	}
 }
 
-func TestPermissionMayDifferOnlyAtTheLostSiteUntilItsReturn(t *testing.T) {
+func TestPermissionMayDifferOnlyAtTheFailedSiteUntilFailback(t *testing.T) {
 	const name = permissionKind + "t"
 	runCheck := func(l *model, site string) []string {
 		problems, _ := l.checkRegisters(site, map[string]string{name: granted}, at(9), at(9), false)
@@ -141,7 +141,7 @@ func TestRetryOfAnIdempotentProducerIsStoredOnce(t *testing.T) {
 	wantProblem(t, "of a known one", topic.checkLogs(logs, at(9), at(9)), "duplicate")
 }
 
-func TestPlanMissesWhatHasNotOccurred(t *testing.T) {
+func TestPlanListsMissingRequirements(t *testing.T) {
 	p, err := newPlan("trim,kill all,kill,compaction")
 	if err != nil {
 		t.Fatal(err)
@@ -156,7 +156,7 @@ func TestPlanMissesWhatHasNotOccurred(t *testing.T) {
 	}
 }
 
-func TestEveryOrderOfMovesReachesThemAll(t *testing.T) {
+func TestEverySeedReachesAllSiteSwitches(t *testing.T) {
 	for seed := range uint64(100) {
 		p, err := newPlan("fail over,cut over,mirror again,return")
 		if err != nil {
@@ -178,7 +178,7 @@ func TestEveryOrderOfMovesReachesThemAll(t *testing.T) {
 	}
 }
 
-func TestFailoverGivesUpOnlyWhatWasNotCaughtUp(t *testing.T) {
+func TestFailoverMayLoseOnlyUnmirroredRecords(t *testing.T) {
 	topic := topicWith(cleanupPolicy{}, "a", "b", "c")
 	topic.maxLogStart[0], topic.minLogStart[0] = 2, 2 // a trim that the copy has not followed
 	wantProblem(t, "a copy that lacks the last", topic.checkLogs(logWith(topic, 0, 2, 0, 1), at(1), at(9)), "")
@@ -189,7 +189,7 @@ func TestFailoverGivesUpOnlyWhatWasNotCaughtUp(t *testing.T) {
 	wantProblem(t, "what was rescued", topic.checkLogs(logWith(topic, 2, 2), at(9), at(9)), "lost")
 }
 
-func TestFactsMayLagOnlyBehindTheirTime(t *testing.T) {
+func TestRegistersMayBeStaleOnlyAfterTheCutoff(t *testing.T) {
 	name := offsetName("g", "t", 0)
 	l := &model{registers: map[string]*register{name: {changes: []*change{
 		{"5", at(1), at(1)}, {"9", at(2), at(2)}, {"12", at(3), time.Time{}},
@@ -212,7 +212,7 @@ func TestFactsMayLagOnlyBehindTheirTime(t *testing.T) {
 	}
 }
 
-func TestBackupHasWholeTransactionsAndNothingErased(t *testing.T) {
+func TestBackupHasWholeTransactionsAndNoErasedRecords(t *testing.T) {
 	backedUp := topicWith(cleanupPolicy{}, "a", "b", "c")
 	txn := []*write{backedUp.writes[2], backedUp.writes[3]}
 	txn[0].txn, txn[1].txn, backedUp.writes[1].goneAt = &txn, &txn, at(5)

@@ -57,7 +57,7 @@ func newSoakRun(t *testing.T, subject, requirements string, least time.Duration)
 	}
 }
 
-func TestLifeWithUpgrades(t *testing.T) {
+func TestSoakWithUpgrades(t *testing.T) {
 	testkit.Slow(t)
 	l := newSoakRun(t, proc.Binary(t), *required, *duration)
 	t.Logf("seed %d; this life requires:%s", *seed, l.required)

@@ -110,7 +110,7 @@ func (in *inbox) crashedBetween(first, second time.Time) bool {
 	})
 }
 
-func TestMessagesNeedACauseAndComeOnce(t *testing.T) {
+func TestWebhookMessagesNeedACauseAndAreSentOnce(t *testing.T) {
 	at := func(second int64) time.Time { return time.Unix(second, 0) }
 	reported := func(second int64, id, event, severity string) message {
 		subject := fmt.Sprintf("t (%d of 999 partitions)", second)

@@ -149,7 +149,7 @@ func (w *world) checkJobs() {
 	w.queue.problems = nil
 }
 
-func TestJobsComeNeitherEarlyNorAgain(t *testing.T) {
+func TestJobsAreNotDeliveredEarlyOrAfterAcceptance(t *testing.T) {
 	for what, c := range map[string]struct {
 		written, acknowledged, got int // seconds; 0 for no answer
 		accepted                   bool
@@ -174,7 +174,7 @@ func TestJobsComeNeitherEarlyNorAgain(t *testing.T) {
 	}
 }
 
-func TestJobThatWasFetchedAheadComesOnlyOnceMore(t *testing.T) {
+func TestPrefetchedJobIsRedeliveredAtMostOnce(t *testing.T) {
 	for repeated, want := range map[bool]string{false: "", true: "again"} {
 		q := newQueue()
 		q.acknowledged[jobLocation{}] = jobAck{accepted: true, repeated: repeated, confirmed: at(1)}

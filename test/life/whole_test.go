@@ -91,7 +91,7 @@ func fullyReplicated(m *kmsg.MetadataResponse, brokers int, reassigning map[chec
 	return errorUnless(len(m.Brokers) >= brokers, "%d of %d brokers are there", len(m.Brokers), brokers)
 }
 
-func TestWholeSiteHasAllBrokersAndFullISRs(t *testing.T) {
+func TestFullyReplicatedRequiresAllBrokersAndFullISRs(t *testing.T) {
 	for _, c := range []struct {
 		brokers, inSync   int
 		reassigning, want bool

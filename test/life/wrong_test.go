@@ -69,7 +69,7 @@ var mutants = []struct {
 	{"notifies-at-once", invNotifications, "restart,the largest zone is lost", ""},
 }
 
-func TestEachClaimHasAWrongBinary(t *testing.T) {
+func TestEachInvariantHasAMutant(t *testing.T) {
 	uncovered := slices.Clone(invariants)
 	for _, b := range mutants {
 		uncovered = slices.DeleteFunc(uncovered, func(c invariant) bool { return c == b.invariant })
@@ -106,7 +106,7 @@ func requireViolation(t *testing.T, binary, requires string, c invariant, text s
 	}
 }
 
-func TestWrongBinariesAreRefuted(t *testing.T) {
+func TestMutantsViolateInvariants(t *testing.T) {
 	requireMutantsFlag(t)
 	dir := t.TempDir()
 	link := func(target, name string) {

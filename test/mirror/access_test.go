@@ -28,7 +28,7 @@ func readersOfT(users ...string) *kadm.ACLBuilder {
 	return allowing("", kadm.OpRead).Allow(principals...).Topics("t")
 }
 
-func TestRevocationsHoldThroughAReturnToTheMainSite(t *testing.T) {
+func TestRevocationsSurviveAFailback(t *testing.T) {
 	testkit.SlowParallel(t)
 	main, standby := startSiteWithACLs(t), startSiteWithACLs(t)
 	main.CreateTopic("t", 1)
@@ -66,7 +66,7 @@ func TestRevocationsHoldThroughAReturnToTheMainSite(t *testing.T) {
 	standby.awaitAccess("late")
 }
 
-func TestRevocationsHoldBetweenTwoActiveSites(t *testing.T) {
+func TestRevocationsPersistBetweenTwoActiveSites(t *testing.T) {
 	testkit.SlowParallel(t)
 	east, west := startSiteWithACLs(t), startSiteWithACLs(t)
 	east.create("west", west)
@@ -81,7 +81,7 @@ func TestRevocationsHoldBetweenTwoActiveSites(t *testing.T) {
 	west.awaitAccess("b", "c")
 }
 
-func TestAMirrorOfOneTopicOpensNothingElse(t *testing.T) {
+func TestMirrorOfOneTopicGrantsAccessToNothingElse(t *testing.T) {
 	testkit.SlowParallel(t)
 	source, here := startSiteWithACLs(t), startSiteWithACLs(t)
 	here.CreateTopic("payroll", 1)

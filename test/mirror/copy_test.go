@@ -87,7 +87,7 @@ func (s *site) recordsFrom(topic string, from kgo.Offset, n int) (got []*kgo.Rec
 	return got
 }
 
-func TestLocalProducersWithTheSourcesIDsLoseNothing(t *testing.T) {
+func TestLocalProducersWithTheSourcesProducerIDsLoseNothing(t *testing.T) {
 	testkit.SlowParallel(t)
 	old := startSite(t, 1, rig.Topic("orders", 1), rig.Topic("other", 1))
 	here := startSite(t, 3)
@@ -178,7 +178,7 @@ func TestMirrorOfAMirrorFollowsItsEpochs(t *testing.T) {
 	}
 }
 
-func TestCopiedTransactionStaysOpenUntilTheFailover(t *testing.T) {
+func TestMirroredTransactionStaysOpenUntilTheFailover(t *testing.T) {
 	t.Parallel()
 	old, here := startSite(t, 1, rig.Topic("orders", 1)), startSite(t, 1)
 	open := old.NewClient(kgo.TransactionalID("open"), kgo.TransactionTimeout(10*time.Minute))

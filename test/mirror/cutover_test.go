@@ -37,7 +37,7 @@ func mentions(notes []private.MirrorNote, text string) bool {
 	return slices.ContainsFunc(notes, func(n private.MirrorNote) bool { return strings.Contains(n.Text, text) })
 }
 
-func TestCutoverTakesWhatTheSourceGainsWhileItWaits(t *testing.T) {
+func TestCutoverMirrorsWhatIsAddedToTheSourceWhileItWaits(t *testing.T) {
 	testkit.SlowParallel(t)
 	old := startSite(t, 1, rig.Topic("orders", 1, "max.message.bytes=5000"))
 	// No poll comes by itself, so the cut-over must find the new topics and partitions.
@@ -81,7 +81,7 @@ func TestCutoverTakesWhatTheSourceGainsWhileItWaits(t *testing.T) {
 	}
 }
 
-func TestCutoverGivesUpAndNamesAnOpenTransaction(t *testing.T) {
+func TestCutoverTimesOutAndReportsAnOpenTransaction(t *testing.T) {
 	t.Parallel()
 	old, here := startSite(t, 1, rig.Topic("orders", 1)), startSite(t, 1)
 	here.create("old", old)
@@ -132,7 +132,7 @@ func TestCutoverOfOneTopicReportsLateWrites(t *testing.T) {
 
 // The group's offset has too much metadata for this cluster. That stops the cut-over after its
 // freeze.
-func TestFreezeIsLiftedWhenACutoverGivesUp(t *testing.T) {
+func TestFreezeIsLiftedWhenACutoverTimesOut(t *testing.T) {
 	testkit.SlowParallel(t)
 	old := startSite(t, 1, rig.Topic("own", 1, "max.message.bytes=5000"), rig.Topic("plain", 1))
 	here := startSite(t, 1, rig.Set("offset.metadata.max.bytes=2"))
@@ -155,7 +155,7 @@ func TestFreezeIsLiftedWhenACutoverGivesUp(t *testing.T) {
 }
 
 // The group keeps its members until the test lets it go, so the first cut-over cannot end.
-func TestCutoverGoesOnUnderANewController(t *testing.T) {
+func TestCutoverContinuesUnderANewController(t *testing.T) {
 	testkit.SlowParallel(t)
 	old, here := startSite(t, 1, rig.Topic("orders", 3)), startSite(t, 3)
 	old.Produce("orders", 0, "a")

@@ -166,7 +166,7 @@ func TestLogStartStaysWhereRetentionIsLocal(t *testing.T) {
 	local.wantRecords("kept", 0, "0:a", "1:b", "2:c")
 }
 
-func TestPendingLogStartOutlivesItsLeader(t *testing.T) {
+func TestPendingLogStartSurvivesALeaderChange(t *testing.T) {
 	testkit.SlowParallel(t)
 	source, local := startSite(t, 1, rig.Topic("cut", 1), rig.Topic("t", 1)), startSite(t, 3)
 	local.create("old", source)
@@ -229,7 +229,7 @@ func TestRecordsDeletedDuringAPauseAreCounted(t *testing.T) {
 	local.wantRecords("t", 0, "0:a", "3:d")
 }
 
-func TestUncleanElectionAtTheSourceFailsTheCopyUntilRecover(t *testing.T) {
+func TestUncleanElectionAtTheSourceFailsTheMirrorUntilRecover(t *testing.T) {
 	testkit.SlowParallel(t)
 	source, dir := startSite(t, 5, rig.OnDisk(t.TempDir())), t.TempDir()
 	local := startSite(t, 3, rig.OnDisk(dir))
@@ -279,7 +279,7 @@ func TestUncleanElectionAtTheSourceFailsTheCopyUntilRecover(t *testing.T) {
 	}
 }
 
-func TestDeletedSourceTopicLeavesTheCopyIntact(t *testing.T) {
+func TestDeletedSourceTopicLeavesTheMirrorTopicIntact(t *testing.T) {
 	testkit.SlowParallel(t)
 	source := startSite(t, 1, rig.Topic("deleted", 1), rig.Topic("replaced", 1))
 	local := startSite(t, 1, rig.Set("karst.mirror.delete.delay.ms=0"))
@@ -314,7 +314,7 @@ func (s *site) onlyBroker() int32 {
 	return brokers[0].NodeID
 }
 
-func TestThrottleHoldsTheCopyBackUntilItIsLifted(t *testing.T) {
+func TestThrottleLimitsMirroringUntilItIsLifted(t *testing.T) {
 	testkit.SlowParallel(t)
 	source, local := startSite(t, 1, rig.Topic("t", 1)), startSite(t, 1)
 	const batches, rate = 24, "mirror.replication.throttled.rate"
@@ -335,7 +335,7 @@ func TestThrottleHoldsTheCopyBackUntilItIsLifted(t *testing.T) {
 	local.awaitEnd("old", "t", 0, batches)
 }
 
-func TestLagIsUnknownUntilTheSourceAnswers(t *testing.T) {
+func TestLagIsUnknownUntilTheSourceResponds(t *testing.T) {
 	t.Parallel()
 	source := startSite(t, 1, rig.Topic("t", 1), rig.OnDisk(t.TempDir()))
 	local := startSite(t, 1, rig.OnDisk(t.TempDir()))

@@ -33,7 +33,7 @@ func (s *site) wantRecovery(topic, reason string, from, to int64) {
 	}
 }
 
-func TestReturnFindsADivergenceThatTheStandbyHasTrimmed(t *testing.T) {
+func TestFailbackFindsADivergenceThatTheStandbyHasTrimmed(t *testing.T) {
 	testkit.SlowParallel(t)
 	main, standby := startSite(t, 1), startSite(t, 1)
 	trimmedTo := map[string]int64{"inside": 12, "end": 13, "beyond": 14, "late": 13, "same": 13, "txn": 13}

@@ -42,7 +42,7 @@ func (s *site) keysBelow(topic string) string {
 	}
 }
 
-func TestKeyWhoseTombstoneWasMissedFailsTheCopyUntilRecover(t *testing.T) {
+func TestMissedTombstoneFailsTheMirrorUntilRecover(t *testing.T) {
 	testkit.SlowParallel(t)
 	source := startSite(t, 1, rig.Set("log.cleaner.backoff.ms=50"))
 	local := startSite(t, 1, rig.OnDisk(t.TempDir()))
@@ -87,7 +87,7 @@ func TestKeyWhoseTombstoneWasMissedFailsTheCopyUntilRecover(t *testing.T) {
 	}
 }
 
-func TestTrimmedMarkerFailsTheCopyUntilRecover(t *testing.T) {
+func TestTrimmedMarkerFailsTheMirrorUntilRecover(t *testing.T) {
 	testkit.SlowParallel(t)
 	source := startSite(t, 1, rig.Topic("ended", 1), rig.Topic("open", 1))
 	local := startSite(t, 1, rig.OnDisk(t.TempDir()))
@@ -129,7 +129,7 @@ func TestTrimmedMarkerFailsTheCopyUntilRecover(t *testing.T) {
 	local.wantRecords("ended", 0, "0:before", "3:second")
 }
 
-func TestCopyCompactsOnlyWhatTheSourceCompacts(t *testing.T) {
+func TestMirrorTopicCompactsOnlyWhatTheSourceCompacts(t *testing.T) {
 	testkit.SlowParallel(t)
 	source := startSite(t, 1, rig.Set("log.cleaner.backoff.ms=3600000"))
 	local := startSite(t, 3, rig.Set("log.cleaner.backoff.ms=5", "mirror.metadata.refresh.interval.ms=1000"))

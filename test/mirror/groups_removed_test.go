@@ -88,7 +88,7 @@ var smallGroupTopics = []rig.Option{
 	rig.Set("group.share.heartbeat.interval.ms=100"),
 }
 
-func TestGroupsOfEveryKindFollowTheSourcesRemovals(t *testing.T) {
+func TestDeletionsOfEveryGroupTypeAreMirrored(t *testing.T) {
 	testkit.SlowParallel(t)
 	old := startSite(t, 1, append(smallGroupTopics, rig.Topic("t", 1))...)
 	here := startSite(t, 3, smallGroupTopics...)
@@ -129,7 +129,7 @@ func TestGroupsOfEveryKindFollowTheSourcesRemovals(t *testing.T) {
 	here.awaitNoMembers("read here") // it is still listed
 }
 
-func TestReturnTakesTheGroupsOfTheLiveSite(t *testing.T) {
+func TestFailbackMirrorsTheGroupsOfTheLiveSite(t *testing.T) {
 	testkit.SlowParallel(t)
 	main := startSite(t, 1, append(smallGroupTopics, rig.Topic("t", 1))...)
 	standby := startSite(t, 1, smallGroupTopics...)
@@ -174,7 +174,7 @@ func TestReturnTakesTheGroupsOfTheLiveSite(t *testing.T) {
 	}
 }
 
-func TestTwoActiveSitesCopyNoGroupSettingBack(t *testing.T) {
+func TestTwoActiveSitesMirrorNoGroupSettingBack(t *testing.T) {
 	testkit.SlowParallel(t)
 	east := startSite(t, 1, append(smallGroupTopics, rig.Topic("e", 1))...)
 	west := startSite(t, 1, append(smallGroupTopics, rig.Topic("w", 1))...)

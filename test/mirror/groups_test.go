@@ -108,7 +108,7 @@ func notesMention(notes []private.MirrorNote, group, text string) bool {
 	})
 }
 
-func TestGroupOffsetsFollowTheSourceAndSpareLocalReaders(t *testing.T) {
+func TestGroupOffsetsAreMirroredExceptForLocalConsumers(t *testing.T) {
 	testkit.SlowParallel(t)
 	old := startSite(t, 1, rig.Topic("t", 1), rig.Topic("other", 1), rig.Topic("private", 1))
 	here := startSite(t, 3, rig.Set("offsets.topic.num.partitions=3"),
@@ -307,7 +307,7 @@ func TestCutoverWaitsForGroupsOfEveryType(t *testing.T) {
 	}
 }
 
-func TestCutoverWaitsForAnOffsetThatCannotBeCopied(t *testing.T) {
+func TestCutoverWaitsForAnOffsetThatCannotBeMirrored(t *testing.T) {
 	testkit.SlowParallel(t)
 	old := startSite(t, 1, rig.Topic("t", 1))
 	here := startSite(t, 1, rig.Set("offset.metadata.max.bytes=2"))
@@ -323,7 +323,7 @@ func TestCutoverWaitsForAnOffsetThatCannotBeCopied(t *testing.T) {
 	here.awaitState("old", private.StateStopped)
 }
 
-func TestCutoverWaitsForAGroupThatReadsAnotherTopicHere(t *testing.T) {
+func TestCutoverWaitsForAGroupThatReadsAnotherLocalTopic(t *testing.T) {
 	testkit.SlowParallel(t)
 	old := startSite(t, 1, rig.Topic("t", 1))
 	here := startSite(t, 1, rig.Topic("moved", 1), rig.Set("group.initial.rebalance.delay.ms=0"))

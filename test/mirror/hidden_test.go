@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/test/internal/rig"
 )
 
-func TestOffsetsThatTransactionsHideCauseNoRereading(t *testing.T) {
+func TestOffsetGapsFromTransactionsCauseNoRereads(t *testing.T) {
 	testkit.SlowParallel(t)
 	const records, recordBytes = 40, 100_000
 	// A compacted topic is compared once after each interruption, and a loaded machine can cause one.

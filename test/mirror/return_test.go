@@ -31,7 +31,7 @@ func (s *site) deleteTopic(topic string) {
 	s.Client = s.NewClient() // the old one remembers the topic's id
 }
 
-func TestReturnBringsBackWhatAFailoverHasRescued(t *testing.T) {
+func TestFailbackRestoresRecordsThatAFailoverPreserved(t *testing.T) {
 	testkit.SlowParallel(t)
 	main, standby := startSite(t, 1, rig.Topic("all", 1), rig.Topic("part", 1)), startSite(t, 1)
 	standby.create("main", main)
@@ -53,7 +53,7 @@ func TestReturnBringsBackWhatAFailoverHasRescued(t *testing.T) {
 }
 
 // The main site has compacted a value away because of a later one, which the return discards.
-func TestReturnBringsBackAValueThatADiscardedOneHadReplaced(t *testing.T) {
+func TestFailbackRestoresAValueCompactedAwayByADiscardedOne(t *testing.T) {
 	testkit.SlowParallel(t)
 	// A leader that has not compacted cannot know that its followers have not either.
 	for name, leaderCompacts := range map[string]bool{"the leader has compacted": true, "the policy was in force": false} {
@@ -94,7 +94,7 @@ func TestReturnBringsBackAValueThatADiscardedOneHadReplaced(t *testing.T) {
 	}
 }
 
-func TestReturnAbortsTheTransactionsThatTheFailoverHasAborted(t *testing.T) {
+func TestFailbackAbortsTheTransactionsThatTheFailoverAborted(t *testing.T) {
 	testkit.SlowParallel(t)
 	main, standby := startSite(t, 1, rig.Topic("orders", 1)), startSite(t, 1)
 	open := main.NewClient(kgo.TransactionalID("open"), kgo.TransactionTimeout(10*time.Minute))
@@ -111,7 +111,7 @@ func TestReturnAbortsTheTransactionsThatTheFailoverHasAborted(t *testing.T) {
 	}
 }
 
-func TestReturnOfATopicWithMorePartitionsFollowsTheAdvice(t *testing.T) {
+func TestFailbackOfATopicWithMorePartitionsWorksAfterTheSuggestedFix(t *testing.T) {
 	testkit.SlowParallel(t)
 	main, standby := startSite(t, 1, rig.Topic("orders", 1)), startSite(t, 1)
 	main.Produce("orders", 0, "a")
@@ -132,7 +132,7 @@ func TestReturnOfATopicWithMorePartitionsFollowsTheAdvice(t *testing.T) {
 	main.wantRecords("orders", 0, "0:a")
 }
 
-func TestReturnKeepsTheHistoryOfTheMainSite(t *testing.T) {
+func TestFailbackKeepsTheHistoryOfThePrimary(t *testing.T) {
 	testkit.SlowParallel(t)
 	quick := rig.Set("log.retention.check.interval.ms=50")
 	main, standby := startSite(t, 1, quick), startSite(t, 1, quick)
@@ -162,7 +162,7 @@ func TestReturnKeepsTheHistoryOfTheMainSite(t *testing.T) {
 	main.wantRecords("ledger", 0, "0:old", "1:new")
 }
 
-func TestCutoverListsDeletionsAndEmptiesNothingUnasked(t *testing.T) {
+func TestCutoverListsDeletionsAndEmptiesNothingWithoutConfirmation(t *testing.T) {
 	testkit.SlowParallel(t)
 	source := startSite(t, 1, rig.Topic("emptied", 1), rig.Topic("trimmed", 1))
 	keeps, follows := startSite(t, 1), startSite(t, 1)
@@ -199,7 +199,7 @@ func TestCutoverListsDeletionsAndEmptiesNothingUnasked(t *testing.T) {
 	})
 }
 
-func TestCopyThatFallsShortOfARaisedRetentionIsNotCutOver(t *testing.T) {
+func TestCutoverWaitsForRecordsCoveredByARaisedRetention(t *testing.T) {
 	testkit.SlowParallel(t)
 	source := startSite(t, 1, rig.Set("log.retention.check.interval.ms=3600000"), rig.Topic("t", 1))
 	local := startSite(t, 1, rig.Set("log.retention.check.interval.ms=50"))
@@ -251,7 +251,7 @@ func TestTopicsThatTheLiveSiteHasDeletedDoNotComeBack(t *testing.T) {
 	standby.create("main", main)
 }
 
-func TestTopicsAreNotCopiedBackToWhereTheyCameFrom(t *testing.T) {
+func TestTopicsAreNotMirroredBackToTheirOrigin(t *testing.T) {
 	t.Parallel()
 	east, west := startSite(t, 1, rig.Topic("e", 1)), startSite(t, 1, rig.Topic("w", 1))
 	west.create("east", east)

@@ -125,7 +125,7 @@ func (s *site) awaitAccess(want ...string) {
 	})
 }
 
-func TestMirrorOfAGuardedSource(t *testing.T) {
+func TestMirrorOfASecuredSource(t *testing.T) {
 	testkit.SlowParallel(t)
 	old, audit := startSecuredSource(t), filepath.Join(t.TempDir(), "audit.log")
 	here := startSite(t, 1, rig.Set("karst.mirror.key="+mirrorKey, "karst.audit.log="+audit),

@@ -57,7 +57,7 @@ func (s *site) produceYearOld(topic string) {
 	s.Must(s.Client.ProduceSync(s.Ctx(), r).FirstErr())
 }
 
-func TestRecordsThatTheSourceKeepsByDefaultStay(t *testing.T) {
+func TestMirrorTopicInheritsTheSourcesDefaultRetention(t *testing.T) {
 	t.Parallel()
 	old := startSite(t, 1, rig.Set("log.retention.hours=-1"), rig.Topic("ledger", 1))
 	here := startSite(t, 1, rig.Set("log.retention.check.interval.ms=50"))
@@ -82,7 +82,7 @@ func TestRecordsThatTheSourceKeepsByDefaultStay(t *testing.T) {
 	here.wantRecords("ledger", 0, "0:old")
 }
 
-func TestCreateSaysWhatItCopiesAndRefusesTheRest(t *testing.T) {
+func TestCreateReportsWhatItMirrorsAndRejectsTheRest(t *testing.T) {
 	t.Parallel()
 	old := startSite(t, 1, rig.Topic("orders", 2), rig.Topic("taken", 1))
 	here := startSite(t, 1, rig.Topic("taken", 1))
@@ -138,7 +138,7 @@ func TestCreateSaysWhatItCopiesAndRefusesTheRest(t *testing.T) {
 	}
 }
 
-func TestMirrorFollowsNewTopicsAndRestoresADeletedCopy(t *testing.T) {
+func TestMirrorPicksUpNewTopicsAndRecreatesADeletedMirrorTopic(t *testing.T) {
 	t.Parallel()
 	old, here := startSite(t, 1, rig.Topic("orders", 1)), startSite(t, 1)
 	old.Produce("orders", 0, "a")
@@ -158,7 +158,7 @@ func TestMirrorFollowsNewTopicsAndRestoresADeletedCopy(t *testing.T) {
 	}
 }
 
-func TestMirrorInTheOtherDirectionCopiesOnlyTheRest(t *testing.T) {
+func TestReverseMirrorFetchesOnlyMissingRecords(t *testing.T) {
 	t.Parallel()
 	first, second := startSite(t, 1, rig.Topic("equal", 1), rig.Topic("ahead", 1)), startSite(t, 1)
 	first.Produce("equal", 0, "a")

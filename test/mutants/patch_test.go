@@ -25,7 +25,7 @@ func loadText(t *testing.T, root, name, text string) (mutant, error) {
 	return load(root, filepath.Join(root, name+".patch"))
 }
 
-func TestBadPatchesAreRefused(t *testing.T) {
+func TestInvalidPatchesAreRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		"test . T\nfile p.go\n-gone()\n+mutated()\n": "occur 0 times",
 		"test . T\nfile p.go\n-b()\n+mutated()\n":    "occur 2 times",

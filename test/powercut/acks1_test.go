@@ -13,7 +13,7 @@ import (
 )
 
 // A single Kafka broker shows a record as soon as it has acknowledged it with acks=1.
-func TestRequestAfterAWriteWithAcks1SeesIt(t *testing.T) {
+func TestAcks1WriteIsVisibleToTheNextRequest(t *testing.T) {
 	t.Parallel()
 	for name, end := range map[string]func(*testCluster) int64{
 		"ListOffsets": func(s *testCluster) int64 {

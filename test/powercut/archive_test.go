@@ -69,7 +69,7 @@ func (s *testCluster) leadPreferred(topic string) *rig.Broker {
 // No log is synced in the background, and no checkpoint is written. A transaction is open in the
 // archive while the power is cut, and another one while a replica returns from below the local
 // start.
-func TestStartOfATieredTopicDoesNotJump(t *testing.T) {
+func TestLogStartOfATieredTopicDoesNotJump(t *testing.T) {
 	testkit.SlowParallel(t)
 	run := func(s *testCluster) {
 		x := s.transactor("tiered", false)

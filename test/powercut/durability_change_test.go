@@ -83,7 +83,7 @@ func TestBrokerLeadsAfterAPowerLossOnlyIfItsRecordsWereSynced(t *testing.T) {
 }
 
 // A follower with cache syncs only in the background, which these brokers never do by themselves.
-func TestFollowerWithCacheSyncsForALeaderWithFsync(t *testing.T) {
+func TestFollowerInCacheModeSyncsForALeaderInFsyncMode(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newCluster(t, 3)
 	s.createOn("t", []int32{2, 1}, "min.insync.replicas=2")
@@ -159,7 +159,7 @@ func TestOpenTransactionSurvivesAPowerLossWithDefaultSettings(t *testing.T) {
 }
 
 // The leader of the transaction's only partition uses cache, and its coordinator uses fsync.
-func TestCommitSyncsThePartitionsOfALeaderWithCache(t *testing.T) {
+func TestCommitSyncsThePartitionsOfALeaderInCacheMode(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newCluster(t, 3)
 	coordinator := s.admin().FindTxnCoordinators(s.Ctx(), "t")["t"]

@@ -9,7 +9,7 @@ import (
 
 // Machines do not lose power at the same moment. The first one leaves the ISR and does not return.
 // The partition is empty, like most partitions of a new __consumer_offsets.
-func TestEmptyPartitionGetsALeaderAfterAStaggeredCut(t *testing.T) {
+func TestEmptyPartitionGetsALeaderAfterAStaggeredPowerLoss(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newCluster(t, 3)
 	s.create("idle", unsynced, "min.insync.replicas=2")

@@ -119,7 +119,7 @@ func TestCommitIsDurableAfterAFailover(t *testing.T) {
 }
 
 // The copier and the settings are those of docs/transactions.md.
-func TestCopierNeitherDoublesNorLosesARecord(t *testing.T) {
+func TestTransactionalCopierNeitherDuplicatesNorLosesRecords(t *testing.T) {
 	testkit.Slow(t)
 	onEachSize(t, func(s *testCluster) {
 		const cuts, perCut = 4, 100

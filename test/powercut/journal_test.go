@@ -54,7 +54,7 @@ func (s *testCluster) startJournals() {
 // A thousand slow partitions lose nothing that only the journal has synced, in two power cuts. With
 // fsync that is all that was acknowledged, and with cache all that is older than the flush
 // interval.
-func TestSlowPartitionsSurvive(t *testing.T) {
+func TestLowTrafficPartitionsSurvivePowerLoss(t *testing.T) {
 	testkit.Slow(t)
 	for _, durability := range []string{synced, unsynced} {
 		t.Run(durability, func(t *testing.T) {

@@ -34,7 +34,7 @@ func (s *testCluster) awaitEnd(topic string, end int64) {
 
 // A copy that loses records in a power cut fetches them again. Once it has ended, it cannot: so a
 // topic opens only when the copied records, the abort markers and the offsets of groups are synced.
-func TestMirrorKeepsWhatItHasCopied(t *testing.T) {
+func TestMirroredDataSurvivesPowerLoss(t *testing.T) {
 	testkit.Slow(t)
 	onEachSize(t, func(s *testCluster) {
 		source := newSource(s.T)

@@ -10,7 +10,7 @@ import (
 )
 
 // Nothing trims the copy again after the cut-over, so every replica must have saved the log start.
-func TestTrimOfACutOverSurvivesAPowerCut(t *testing.T) {
+func TestTrimAtCutoverSurvivesPowerLoss(t *testing.T) {
 	testkit.Slow(t)
 	onEachSize(t, func(s *testCluster) {
 		source := newSource(s.T)

@@ -10,7 +10,7 @@ import (
 )
 
 // The end of a reassignment is synced and deletes the old replica. The new one must be synced too.
-func TestMovedPartitionKeepsWhatWasSynced(t *testing.T) {
+func TestReassignedPartitionKeepsWhatWasSynced(t *testing.T) {
 	t.Parallel()
 	s := newCluster(t, 3)
 	admin := s.admin()

@@ -36,7 +36,7 @@ func (s *testCluster) blockLastDataObject(store, topic string) (unblock func()) 
 // done it cannot: so it opens the topics only when records, markers and offsets are synced.
 //
 // A power cut of all brokers during or just after a restore loses nothing of it.
-func TestRestoreOutlastsPowerCuts(t *testing.T) {
+func TestRestoreSurvivesPowerLoss(t *testing.T) {
 	testkit.SlowParallel(t)
 	for _, n := range []int{1, 3} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {

@@ -23,7 +23,7 @@ func (s *testCluster) registry(method, uri, body string) (respBody string) {
 
 // Clients cache an id as soon as they have it, so it must not go to another schema after a power
 // cut, whatever the brokers' default is.
-func TestAcknowledgedSchemasOutliveAPowerCut(t *testing.T) {
+func TestAcknowledgedSchemasSurvivePowerLoss(t *testing.T) {
 	testkit.Slow(t)
 	onEachSize(t, func(s *testCluster) {
 		register := func(avro string, id int) {

@@ -56,7 +56,7 @@ func (s *testCluster) reject() {
 }
 
 // The share state, which says that the record is done, is synced. Its letter must be as well.
-func TestDeadLetterOutlivesItsRecord(t *testing.T) {
+func TestDeadLetterRecordIsAsDurableAsTheShareState(t *testing.T) {
 	testkit.Slow(t)
 	onEachSize(t, func(s *testCluster) {
 		s.reject()
@@ -66,7 +66,7 @@ func TestDeadLetterOutlivesItsRecord(t *testing.T) {
 }
 
 // The letter's leader loses its power first and leaves the ISR, so its disk does not count.
-func TestDeadLetterOutlivesItsLeader(t *testing.T) {
+func TestDeadLetterRecordSurvivesTheLossOfItsLeader(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newCluster(t, 3)
 	s.reject()
@@ -86,7 +86,7 @@ func TestDeadLetterOutlivesItsLeader(t *testing.T) {
 
 // The group, which says that its state exists, is synced. So is the record that follows the
 // group's first fetch. The state must be as well, and with it the place where the group began.
-func TestShareGroupKeepsItsBeginning(t *testing.T) {
+func TestShareGroupKeepsItsInitialStartOffset(t *testing.T) {
 	testkit.Slow(t)
 	onEachSize(t, func(s *testCluster) {
 		s.create("jobs", synced)

@@ -314,7 +314,7 @@ func TestTransactionalOffsetsKeepTheirOutcome(t *testing.T) {
 }
 
 // An id expires only after its decisions were released, which takes a sync on every replica.
-func TestDecisionsAreReleasedOnceSynced(t *testing.T) {
+func TestTransactionOutcomesAreReleasedOnceSynced(t *testing.T) {
 	testkit.Slow(t)
 	onEachSize(t, func(s *testCluster) {
 		kept, released := s.transactor("kept", true), s.transactor("released", true)

@@ -217,7 +217,7 @@ func (a *absentReplica) strays() int {
 	return len(found)
 }
 
-func TestReplicaThatMissedTombstonesAndMarkersCopiesAgain(t *testing.T) {
+func TestReplicaThatMissedTombstonesAndMarkersIsRebuilt(t *testing.T) {
 	testkit.SlowParallel(t)
 	a := newAbsentReplica(t, proc.Binary(t))
 	a.missEverything()
@@ -253,7 +253,7 @@ func TestReplicaThatMissedTombstonesAndMarkersCopiesAgain(t *testing.T) {
 }
 
 // The copy takes ten times delete.retention.ms, and keys are deleted all the while.
-func TestSlowCopyOfACompactedLogEnds(t *testing.T) {
+func TestSlowRebuildOfACompactedLogFinishes(t *testing.T) {
 	testkit.Slow(t)
 	a := newAbsentReplica(t, proc.Binary(t))
 	a.add("t")
@@ -292,7 +292,7 @@ func TestSlowCopyOfACompactedLogEnds(t *testing.T) {
 	})
 }
 
-func TestDoctorFindsReplicasThatAReleaseLeftDifferent(t *testing.T) {
+func TestDoctorFindsReplicasThatDivergedUnderARelease(t *testing.T) {
 	testkit.SlowParallel(t)
 	a := newAbsentReplica(t, proc.Release(t, "0.2.0"))
 	a.missEverything()

@@ -46,7 +46,7 @@ func firstUsersTaken(b *proc.Broker) bool {
 }
 
 // First users are created once and never change a password.
-func TestFirstUsersOfAFormingCluster(t *testing.T) {
+func TestInitialUsersAreCreatedOnceAtBootstrap(t *testing.T) {
 	testkit.SlowParallel(t)
 	secret := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(secret, []byte("root-secret\n"), 0o600); err != nil {
@@ -97,7 +97,7 @@ func securedKafka(t *testing.T) string {
 	return logs
 }
 
-func TestImportTakesOverKafkasMetadata(t *testing.T) {
+func TestImportAdoptsKafkaMetadata(t *testing.T) {
 	testkit.SlowParallel(t)
 	for _, way := range []string{"in place", "metadata.log.dir", "storage import"} {
 		t.Run(way, func(t *testing.T) {
@@ -159,7 +159,7 @@ func requireKafkaMetadata(t *testing.T, addr string) {
 	}
 }
 
-func TestImportOfDamagedMetadataStopsOnlyWithAnAuthorizer(t *testing.T) {
+func TestImportOfCorruptMetadataFailsOnlyWithAnAuthorizer(t *testing.T) {
 	t.Parallel()
 	logs := securedKafka(t)
 	snapshot := filepath.Join(logs, "__cluster_metadata-0", "00000000000000000086-0000000001.checkpoint")
@@ -189,7 +189,7 @@ func TestImportAfterLostMetadataIgnoresKafkasOutdatedLog(t *testing.T) {
 }
 
 // A schema registry creates its compacted topic, checks the policy, elects a leader in a group, writes and reads back.
-func TestRightsOfASchemaRegistry(t *testing.T) {
+func TestACLsForAnExternalSchemaRegistry(t *testing.T) {
 	t.Parallel()
 	b := proc.New(t, proc.Options{
 		Settings: append([]string{"group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1"}, scramAndACLs...),

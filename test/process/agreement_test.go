@@ -53,7 +53,7 @@ func requireRetention(t *testing.T, c *proc.Cluster, addr string, kept int64) {
 	awaitKept(t, c, cl, "kept", kept)
 }
 
-func TestABrokerWithoutItsRetentionDeletesNothing(t *testing.T) {
+func TestBrokerWithoutItsRetentionSettingDeletesNothing(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 3, "log.retention.hours=8760", "log.retention.check.interval.ms=100")
 	c.Start()
@@ -124,7 +124,7 @@ func agingTopics(dir string, clock karsttest.Option) []karsttest.Option {
 	}
 }
 
-func TestOneWrongClockDeletesAndRefusesNothing(t *testing.T) {
+func TestOneWrongClockDeletesAndRejectsNothing(t *testing.T) {
 	testkit.SlowParallel(t)
 	var clock steppedClock
 	right, dir := karsttest.Clock(time.Now), t.TempDir()
@@ -150,7 +150,7 @@ func TestOneWrongClockDeletesAndRefusesNothing(t *testing.T) {
 	requireRetention(t, c, addr, 6)
 }
 
-func TestALoneBrokerThatStartsAYearAheadDeletesNothing(t *testing.T) {
+func TestSingleBrokerWhoseClockIsAYearAheadDeletesNothing(t *testing.T) {
 	testkit.SlowParallel(t)
 	var clock steppedClock
 	dir := t.TempDir()

@@ -34,7 +34,7 @@ func (w *rawConn) sendPipelined(first, second kmsg.Request, meanwhile func()) (r
 	return reply
 }
 
-func TestAnswersThatKafkasClientsRelyOn(t *testing.T) {
+func TestResponsesThatKafkaClientsRelyOn(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 3)
 	c.Start()

@@ -74,7 +74,7 @@ func growToFive(t *testing.T, g *balanceCluster, balance func()) {
 	}
 }
 
-func TestThreeBrokersGrowToFiveByCommand(t *testing.T) {
+func TestManualRebalanceFromThreeBrokersToFive(t *testing.T) {
 	testkit.SlowParallel(t)
 	g := newBalanceCluster(t, 3)
 	growToFive(t, g, func() {
@@ -140,7 +140,7 @@ func shrinkToThree(t *testing.T, g *balanceCluster) {
 	requireText(t, live.ExpectStartFailure(), "this broker was removed") // it needs nobody to tell it
 }
 
-func TestThreeBrokersGrowToFiveByThemselves(t *testing.T) {
+func TestAutomaticRebalanceFromThreeBrokersToFive(t *testing.T) {
 	testkit.SlowParallel(t)
 	g := newBalanceCluster(t, 3)
 	growToFive(t, g, func() {
@@ -156,7 +156,7 @@ func TestThreeBrokersGrowToFiveByThemselves(t *testing.T) {
 	})
 }
 
-func TestBalancingOutlastsKillsAndReplacesADeadBroker(t *testing.T) {
+func TestBalancingSurvivesKillsAndReplacesADeadBroker(t *testing.T) {
 	testkit.SlowParallel(t)
 	g := newBalanceCluster(t, 3)
 	g.fill("clicks", 10, 400)
@@ -264,7 +264,7 @@ func TestMirroredAndTieredTopicsAreBalancedByTheirLocalBytes(t *testing.T) {
 	}
 }
 
-func TestThrottledMovesNeedAlterAndAreAudited(t *testing.T) {
+func TestThrottledReassignmentsNeedAlterAndAreAudited(t *testing.T) {
 	t.Parallel()
 	b := proc.New(t, proc.Options{
 		Settings: append(slices.Clone(scramAndACLs), "super.users=User:root"),

@@ -37,7 +37,7 @@ func (s testCluster) awaitRetention(topic string) {
 	}
 }
 
-func TestPreviousReleaseObeysTheGuardsOfACopy(t *testing.T) {
+func TestPreviousReleaseObeysTheGuardsOfAMirrorTopic(t *testing.T) {
 	testkit.SlowParallel(t)
 	released := proc.PreviousRelease(t)
 	main, standby := startMirrorClusters(t, 1, 1, proc.Options{Settings: []string{

@@ -75,7 +75,7 @@ broker drain 1 --undo`
 // addedKeys matches the keys that this release adds to the JSON of `topic delete` and `topic trim`.
 var addedKeys = regexp.MustCompile(`(?s),\s+"writers":.*?"group_details": (\[\]|null)`)
 
-func TestChangesGiveTheStatusesAndJSONOfThePreviousRelease(t *testing.T) {
+func TestMutatingCommandsKeepTheExitStatusAndJSONOfThePreviousRelease(t *testing.T) {
 	testkit.SlowParallel(t)
 	released := proc.PreviousRelease(t)
 	source := karsttest.Start(t, karsttest.Topic("clicks", 1), karsttest.Topic("views", 1)).Bootstrap()[0]

@@ -46,7 +46,7 @@ func (x *text) has(s string) bool {
 
 // What lasts a while does so by the monotonic clock: a step of the wall clock, in either direction, neither ends a wait
 // early nor makes it last, and closes no connection. What tells a date follows the wall clock.
-func TestWallClockStepMovesDatesAndNoDurations(t *testing.T) {
+func TestWallClockStepAffectsTimestampsButNotDurations(t *testing.T) {
 	testkit.Slow(t)
 	var clock steppedClock
 	b := karsttest.Start(t, karsttest.Clock(clock.now), karsttest.Setting("connections.max.idle.ms", "600000"),

@@ -134,8 +134,8 @@ func TestBootstrapAndJoin(t *testing.T) {
 	requireText(t, c.MustKctl("cluster", "status"), "brokers 3/3 alive")
 }
 
-// TestOneClusterHoweverBrokersStartAndDie kills brokers while they form a cluster.
-func TestOneClusterHoweverBrokersStartAndDie(t *testing.T) {
+// TestOneClusterFormsDespiteKillsDuringBootstrap kills brokers while they form a cluster.
+func TestOneClusterFormsDespiteKillsDuringBootstrap(t *testing.T) {
 	testkit.SlowParallel(t)
 	for round := range repeats(3) {
 		t.Run(strconv.Itoa(round), func(t *testing.T) {
@@ -245,8 +245,8 @@ func TestRollingRestartShowsNoErrors(t *testing.T) {
 	d.Verify(c.Bootstrap()[0])
 }
 
-// TestBrokersComeBackAtOtherAddresses as containers do, first one, then all of them.
-func TestBrokersComeBackAtOtherAddresses(t *testing.T) {
+// TestBrokersRejoinAtNewAddresses as containers do, first one, then all of them.
+func TestBrokersRejoinAtNewAddresses(t *testing.T) {
 	testkit.SlowParallel(t)
 	c, d := started(t, 3)
 	b := c.Broker(2)
@@ -268,8 +268,8 @@ func TestBrokersComeBackAtOtherAddresses(t *testing.T) {
 	d.Verify(c.Bootstrap()[0])
 }
 
-// TestBrokerWithALostDiskComesBackEmpty under its old id.
-func TestBrokerWithALostDiskComesBackEmpty(t *testing.T) {
+// TestBrokerWithALostDiskRejoinsEmpty under its old id.
+func TestBrokerWithALostDiskRejoinsEmpty(t *testing.T) {
 	testkit.SlowParallel(t)
 	c, d := started(t, 3)
 	b := c.Broker(3)
@@ -288,7 +288,7 @@ func TestBrokerWithALostDiskComesBackEmpty(t *testing.T) {
 }
 
 // A copy of a broker's data cannot join while the original runs.
-func TestRefusalsSayWhatToDo(t *testing.T) {
+func TestStartupErrorsExplainWhatToDo(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 1)
 	c.Broker(1).SetFlags("--bootstrap")
@@ -326,8 +326,8 @@ func TestRefusalsSayWhatToDo(t *testing.T) {
 	c.AwaitHealth()
 }
 
-// TestOneBrokerGrows into a cluster of three, with what it has.
-func TestOneBrokerGrows(t *testing.T) {
+// TestSingleBrokerGrowsIntoACluster into a cluster of three, with what it has.
+func TestSingleBrokerGrowsIntoACluster(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 1)
 	alone := proc.New(t, proc.Options{Data: c.Broker(1).Data})
@@ -390,8 +390,8 @@ func indexOf(c *proc.Cluster, b *proc.Broker) int {
 	return -1
 }
 
-// TestDecommissionedBrokerHasNothingLeft: its replicas move, it is taken out, and its process ends.
-func TestDecommissionedBrokerHasNothingLeft(t *testing.T) {
+// TestDecommissionedBrokerHasNoReplicasAndExits: its replicas move, it is taken out, and its process ends.
+func TestDecommissionedBrokerHasNoReplicasAndExits(t *testing.T) {
 	testkit.SlowParallel(t)
 	c, d := started(t, 3)
 	fourth := c.Add(0)

@@ -20,8 +20,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// TestBrokersAmongThemselvesAreProtected: with keys and certificates, strangers on the network neither hear nor join.
-func TestBrokersAmongThemselvesAreProtected(t *testing.T) {
+// TestInterBrokerTrafficIsProtected: with keys and certificates, strangers on the network neither hear nor join.
+func TestInterBrokerTrafficIsProtected(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 3)
 	dir := t.TempDir()

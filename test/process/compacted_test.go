@@ -50,7 +50,7 @@ func TestGroupsLoadFromAnEmptiedMarkerOfTheRelease(t *testing.T) {
 	requireOffsets(t, b.Addr, "t", map[string]int64{"bystander": 1, "g": 3})
 }
 
-func TestEveryReaderTakesWhatOurCleanerLeaves(t *testing.T) {
+func TestEveryReaderHandlesLogsCompactedByKarst(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 1, eagerCleaner...)
 	b := c.Broker(1)
@@ -69,7 +69,7 @@ func TestEveryReaderTakesWhatOurCleanerLeaves(t *testing.T) {
 	readCompacted(t, c, filepath.Join(b.Data, "log"))
 }
 
-func TestEveryReaderTakesWhatKafkasCleanerLeaves(t *testing.T) {
+func TestEveryReaderHandlesLogsCompactedByKafka(t *testing.T) {
 	testkit.SlowParallel(t)
 	logs := unpack(t, "testdata/kafka-4.4-compacted.tgz")
 	want, err := os.ReadFile("testdata/kafka-4.4-compacted.dump")

@@ -35,7 +35,7 @@ func noError(t *testing.T, err error) {
 }
 
 // The markers of a committed transaction are lost, as in a power cut just after EndTxn.
-func TestDoctorNamesTheTransactionsThatAReleaseLeftHanging(t *testing.T) {
+func TestDoctorReportsTransactionsThatAReleaseLeftHanging(t *testing.T) {
 	testkit.SlowParallel(t)
 	c, b := releasedBroker(t, "offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0")
 	c.Start()
@@ -97,7 +97,7 @@ func (f beforeEndTxn) OnBrokerRead(_ kgo.BrokerMetadata, key int16, _ int, _, _ 
 	}
 }
 
-func TestDoctorNamesWhatAReleaseImportedAndStored(t *testing.T) {
+func TestDoctorReportsWhatAReleaseImportedAndStored(t *testing.T) {
 	testkit.SlowParallel(t)
 	logs := unpack(t, "../../storage/testdata/kafka-4.4-logdir.tgz")
 	noError(t, os.RemoveAll(filepath.Join(logs, "__cluster_metadata-0"))) // as with ZooKeeper

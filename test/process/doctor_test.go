@@ -23,7 +23,7 @@ func healthyThree(t *testing.T) *proc.Cluster {
 }
 
 // The broker is suspended, so that its ports still accept connections.
-func TestDoctorNamesTheDeadBroker(t *testing.T) {
+func TestDoctorReportsTheDeadBroker(t *testing.T) {
 	testkit.Slow(t)
 	c := healthyThree(t)
 	c.MustKctl("topic", "create", "t", "-p", "3", "-r", "3")
@@ -52,7 +52,7 @@ func TestDoctorNamesTheDeadBroker(t *testing.T) {
 	}
 }
 
-func TestBrokerOutlivesAStrangerAtItsJoinAddress(t *testing.T) {
+func TestBrokerToleratesAnotherClusterAtItsJoinAddress(t *testing.T) {
 	t.Parallel()
 	c, outsider := proc.NewCluster(t, 1), proc.New(t, proc.Options{Clustered: true, Flags: []string{"--bootstrap"}})
 	outsider.Start() // it must have a cluster of its own before the two meet
@@ -116,7 +116,7 @@ func TestVoterThatTheMajorityNeedsIsNotRemoved(t *testing.T) {
 	requireText(t, c.MustKctl("cluster", "decommission", needed, "--yes"), "was removed from the cluster")
 }
 
-func TestDoctorSeesAFullDirectory(t *testing.T) {
+func TestDoctorReportsAFullDirectory(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 1)
 	c.Broker(1).SetFlags("--bootstrap")

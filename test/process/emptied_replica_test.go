@@ -76,7 +76,7 @@ func (a oldRecords) expectAllOnThird() {
 	}
 }
 
-func TestUpgradeMendsAnEmptiedReplica(t *testing.T) {
+func TestUpgradeRepairsAnEmptiedReplica(t *testing.T) {
 	released := proc.Release(t, "0.5.0") // the last whose followers apply retention by themselves
 	t.Parallel()
 	for name, run := range map[string]func(oldRecords){
@@ -105,7 +105,7 @@ func TestUpgradeMendsAnEmptiedReplica(t *testing.T) {
 	}
 }
 
-func TestTrimOfAReleaseHoldsOnANewDisk(t *testing.T) {
+func TestTrimByAReleasePersistsOnANewDisk(t *testing.T) {
 	a := newOldRecords(t, proc.Release(t, "0.5.0")) // like Kafka, it records no agreed start
 	a.c.MustKctl("topic", "trim", "t", "--before-offset", "0:995", "--yes")
 	a.c.Upgrade()

@@ -26,7 +26,7 @@ func awaitEvents(t *testing.T, c *proc.Cluster, at int, patterns ...string) (tex
 	return text
 }
 
-func TestHistoryOutlivesKillsAndNeedsNoQuorum(t *testing.T) {
+func TestEventHistorySurvivesKillsAndNeedsNoQuorum(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 3)
 	c.Start()

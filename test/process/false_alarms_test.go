@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-func TestLossEndsWhenTheOldLeaderTakesOverAgain(t *testing.T) {
+func TestLossReportClearsWhenTheOldLeaderLeadsAgain(t *testing.T) {
 	s := newDegradedReplica(t, "3,1")
 	s.leaveAlone(1)
 	s.write("t", "c")
@@ -25,7 +25,7 @@ func TestLossEndsWhenTheOldLeaderTakesOverAgain(t *testing.T) {
 	s.AwaitNoFinding("records-lost")
 }
 
-func TestLossEndsOnlyIfTheLateReplicaHasNothingMore(t *testing.T) {
+func TestLossReportClearsOnlyIfTheLateReplicaHasNoMoreRecords(t *testing.T) {
 	s := degradedReplica{startForBrokerLoss(t, 3, "unclean.leader.election.enable=true")}
 	s.createOnBrokers("whole", "3,1", "min.insync.replicas=1")
 	s.createOnBrokers("short", "3,1", "min.insync.replicas=1")
@@ -45,7 +45,7 @@ func TestLossEndsOnlyIfTheLateReplicaHasNothingMore(t *testing.T) {
 	})
 }
 
-func TestLossEndsWhenTheLogDirectoryIsBack(t *testing.T) {
+func TestLossReportClearsWhenTheLogDirectoryIsBack(t *testing.T) {
 	s := startForBrokerLoss(t, 1)
 	b, other := s.Broker(1), t.TempDir()
 	startWith := func(dirs string) {

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-func TestAMajorityStartsWithoutItsSeed(t *testing.T) {
+func TestMajorityStartsWithoutItsSeedBroker(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 4)
 	seed, two, three, four := c.Broker(1), c.Broker(2), c.Broker(3), c.Broker(4)

@@ -61,7 +61,7 @@ func TestUnknownLeaderEpochStopsABrokerUntilItIsRecovered(t *testing.T) {
 	}
 }
 
-func TestForgottenLogsAreKeptWhenTheirNamesAreUsedAgain(t *testing.T) {
+func TestLogsLostInAMetadataRollbackAreKeptWhenTheirNamesAreReused(t *testing.T) {
 	s := startForBrokerLoss(t, 3)
 	s.createOnBrokers("t", "1,2,3")
 	survivor, late := s.Broker(1), s.Broker(3)

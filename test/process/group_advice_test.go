@@ -115,7 +115,7 @@ func followTail(t *testing.T, c *proc.Cluster) {
 }
 
 // At one byte a second, the first batch that is replayed uses up the limit for the whole test.
-func TestLimitOnReplaysIsNamedAndCanBeLifted(t *testing.T) {
+func TestReplayRateLimitIsReportedAndCanBeLifted(t *testing.T) {
 	testkit.SlowParallel(t)
 	const partitions, perPartition = 3, 48
 	c := proc.NewCluster(t, 1, "group.initial.rebalance.delay.ms=0")

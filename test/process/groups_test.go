@@ -90,7 +90,7 @@ func committed(t *testing.T, addr, group string) int64 {
 }
 
 // A member keeps its place, its generation and its assignment when the coordinator is killed.
-func TestMemberOutlivesAKilledCoordinator(t *testing.T) {
+func TestMemberSurvivesAKilledCoordinator(t *testing.T) {
 	t.Parallel()
 	b := proc.New(t, proc.Options{Settings: []string{"offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0"}})
 	b.Start()

@@ -72,7 +72,7 @@ func TestUpgradeKeepsBrokersReachable(t *testing.T) {
 }
 
 // The machines have IPv6 addresses only, if the kernel has IPv6.
-func TestNamesWithSeveralOrChangingAddresses(t *testing.T) {
+func TestHostNamesWithSeveralOrChangingAddresses(t *testing.T) {
 	testkit.SlowParallel(t)
 	_, err := os.Stat("/proc/net/if_inet6")
 	s, network, prefix := newSite(t, siteOptions{ipv6: err == nil}), "2001:db8::", "/64 nodad"
@@ -114,7 +114,7 @@ func TestNamesWithSeveralOrChangingAddresses(t *testing.T) {
 }
 
 // With that certificate and TLS, the third restart would leave the cluster without a controller.
-func TestAWrongCertificateTakesNoRunningClusterDown(t *testing.T) {
+func TestWrongCertificateDoesNotTakeARunningClusterDown(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newSite(t, siteOptions{})
 	hosts := []string{"k1", "k2", "k3"}

@@ -74,7 +74,7 @@ func (s *mskSite) preview(create string) string {
 	return string(out)
 }
 
-func TestKctlLogsInWithIAM(t *testing.T) {
+func TestKctlAuthenticatesWithIAM(t *testing.T) {
 	s := startMSK(t)
 	login := " --bootstrap-server " + s.proxy.Addr + " --command-config " + s.file
 	id, secret := "AWS_ACCESS_KEY_ID="+hostedtest.AccessKey, "AWS_SECRET_ACCESS_KEY="+hostedtest.SecretKey
@@ -99,7 +99,7 @@ func TestKctlLogsInWithIAM(t *testing.T) {
 	}
 }
 
-func TestMirrorLogsInWithTheBrokersRole(t *testing.T) {
+func TestMirrorAuthenticatesWithTheBrokersIAMRole(t *testing.T) {
 	s := startMSK(t)
 	target := s.newTarget("karst.mirror.aws.allowed.hosts=" + s.proxy.Addr)
 	here := " -b " + target.Addr
@@ -133,7 +133,7 @@ func TestMirrorLogsInWithTheBrokersRole(t *testing.T) {
 	requireText(t, s.run(false, withKey, "SECRET=mine"), "KCTL_TRUST=")
 }
 
-func TestMirrorLogsInWithAnAccessKey(t *testing.T) {
+func TestMirrorAuthenticatesWithAnAccessKey(t *testing.T) {
 	s := startMSK(t)
 	target := s.newTarget("karst.mirror.key=" + strings.Repeat("k", 32))
 	here := " -b " + target.Addr

@@ -33,7 +33,7 @@ func keepForever(t *testing.T, b *proc.Broker, topic string) {
 	}
 }
 
-func TestUpgradeMendsTheImportOfARelease(t *testing.T) {
+func TestUpgradeRepairsTheImportOfARelease(t *testing.T) {
 	testkit.SlowParallel(t)
 	proc.EachRelease(t, func(t *testing.T, released string, _ int) {
 		b := proc.New(t, proc.Options{

@@ -58,7 +58,7 @@ func TestImportServesWhatKafkaWrote(t *testing.T) {
 }
 
 // Each start lives a little longer than the last, until one serves.
-func TestImportGoesOnAfterKills(t *testing.T) {
+func TestImportResumesAfterKills(t *testing.T) {
 	testkit.SlowParallel(t)
 	b := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + unpack(t, kafkaLogs)}, Flags: []string{"--import"}})
 	for runTime := 10 * time.Millisecond; ; runTime += runTime / 4 {
@@ -84,7 +84,7 @@ func requireNewProducerID(t *testing.T, addr string) {
 	}
 }
 
-func TestEveryWayToImportRefusesAlike(t *testing.T) {
+func TestEveryImportMethodRejectsMissingPartitionsAlike(t *testing.T) {
 	testkit.SlowParallel(t)
 	logs := unpack(t, kafkaLogs)
 	if err := os.RemoveAll(filepath.Join(logs, "plain-0")); err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-func TestAnEmptyBrokerAtADeadOnesAddressNeedsAnID(t *testing.T) {
+func TestEmptyBrokerAtADeadBrokersAddressNeedsAnID(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 3)
 	c.Start()
@@ -71,7 +71,7 @@ func TestABrokerWithoutMetadataKeepsTheIdentityOfItsLogs(t *testing.T) {
 	}
 }
 
-func TestFoundersTakeTheIDsOfFormattedLogDirectories(t *testing.T) {
+func TestBootstrappingBrokersUseTheIDsOfFormattedLogDirectories(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 3)
 	for i, b := range c.Brokers {
@@ -86,7 +86,7 @@ func TestFoundersTakeTheIDsOfFormattedLogDirectories(t *testing.T) {
 	requireText(t, c.MustKctl("broker", "describe", "13"), c.Brokers[2].Addr)
 }
 
-func TestAStandaloneBrokerWithAnotherIDIsToldHowToJoin(t *testing.T) {
+func TestStandaloneBrokerWithAnotherIDGetsJoinInstructions(t *testing.T) {
 	t.Parallel()
 	alone := proc.New(t, proc.Options{})
 	alone.Start()
@@ -95,7 +95,7 @@ func TestAStandaloneBrokerWithAnotherIDIsToldHowToJoin(t *testing.T) {
 	requireText(t, b.ExpectStartFailure("--id", "2", "--bootstrap-expect", "3", "--join", b.Gossip), "--forget-cluster")
 }
 
-func TestABrokerThatHasStartedAloneJoins(t *testing.T) {
+func TestBrokerThatStartedStandaloneCanJoin(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 1)
 	c.Start()

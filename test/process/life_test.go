@@ -112,7 +112,7 @@ func TestReadyOnlyWhenRecovered(t *testing.T) {
 	requireText(t, reasons, `"ready":false`, "recovering partitions")
 }
 
-func TestSecondProcessOnTheSameDataIsRefused(t *testing.T) {
+func TestSecondProcessOnTheSameDataIsRejected(t *testing.T) {
 	testkit.Slow(t)
 	b := proc.New(t, proc.Options{})
 	b.Start()
@@ -136,7 +136,7 @@ func TestSecondProcessOnTheSameDataIsRefused(t *testing.T) {
 
 // A killed process has its data directory until the kernel is done with it. Who starts the next one at once is not sent
 // away.
-func TestStartWaitsForADyingProcess(t *testing.T) {
+func TestStartupWaitsForAnExitingProcess(t *testing.T) {
 	b := proc.New(t, proc.Options{})
 	if err := os.MkdirAll(b.Data, 0o755); err != nil {
 		t.Fatal(err)
@@ -161,7 +161,7 @@ func produceTopic(t *testing.T, addr, topic string, n uint64) {
 }
 
 // The disk of a known log directory is not mounted: an empty directory stands in its place.
-func TestKnownDirectoryThatComesUpEmptyIsNotNew(t *testing.T) {
+func TestKnownDirectoryThatIsEmptyIsNotTreatedAsNew(t *testing.T) {
 	b := proc.New(t, proc.Options{})
 	b.Start()
 	produceTopic(t, b.Addr, "kept", 20)
@@ -250,7 +250,7 @@ func TestOtherDirectoriesServeWithoutTheEmptyOne(t *testing.T) {
 }
 
 // A marker of a clean stop that a later run should have removed says nothing about what that run wrote.
-func TestStaleCleanMarkerSkipsNoRecovery(t *testing.T) {
+func TestStaleCleanShutdownMarkerDoesNotSkipRecovery(t *testing.T) {
 	b := proc.New(t, proc.Options{Settings: []string{"karst.durability=cache", "karst.flush.interval.ms=3600000"}})
 	b.Start()
 	cl := client(t, b.Addr)
@@ -310,7 +310,7 @@ func tearTail(t *testing.T, path string) {
 	}
 }
 
-func TestSecondSignalEndsAStopThatTakesTooLong(t *testing.T) {
+func TestSecondSignalAbortsASlowShutdown(t *testing.T) {
 	testkit.Slow(t)
 	b := proc.New(t, proc.Options{})
 	b.Start()

@@ -180,7 +180,7 @@ func TestProducerAtFullSpeedStarvesNobody(t *testing.T) {
 }
 
 // Whatever clients do, once they have gone nothing of them is left: no goroutine, no descriptor.
-func TestNothingIsLeftOfClientsThatHaveGone(t *testing.T) {
+func TestDisconnectedClientsLeakNothing(t *testing.T) {
 	b := proc.New(t, proc.Options{})
 	b.Start()
 	cl := client(t, b.Addr)
@@ -252,7 +252,7 @@ func (w *rawConn) leaveInState(i int) {
 }
 
 // More clients connect than there are descriptors. Some are refused; the logs can still be written, rolled and synced.
-func TestConnectionsTakeNoDescriptorFromTheLogs(t *testing.T) {
+func TestConnectionsLeaveFileDescriptorsForTheLogs(t *testing.T) {
 	testkit.Slow(t)
 	b := proc.New(t, proc.Options{MaxOpenFiles: 128, Settings: []string{"log.segment.bytes=1048576"}})
 	b.Start()

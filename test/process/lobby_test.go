@@ -32,14 +32,14 @@ import (
 )
 
 var (
-	unauthenticatedCount = flag.Int("strangers", 5000, "connections of TestStrangersOnEveryPort")
+	unauthenticatedCount = flag.Int("strangers", 5000, "connections of TestUnauthenticatedConnectionsOnEveryPortBlockNoClient")
 	authDeadline         = flag.Duration("strangers-login", time.Minute, "within which an honest client must log in")
 	reconnectDelay       = flag.Duration("strangers-pause", 3*time.Second, "after which a stranger that was closed dials again")
 )
 
 // On each port, 5,000 connections that never log in are silent, slow or oversized, and come back
 // when they are closed. They share their address with the honest clients and the other brokers.
-func TestStrangersOnEveryPort(t *testing.T) {
+func TestUnauthenticatedConnectionsOnEveryPortBlockNoClient(t *testing.T) {
 	testkit.Slow(t)
 	if vfs.DescriptorLimit() < uint64(2**unauthenticatedCount) {
 		testkit.SkipOrFail(t, "the limit of open files is too low")
@@ -255,7 +255,7 @@ func timeHTTPAuthentication(t *testing.T, addr string) time.Duration {
 }
 
 // More HTTP connections than the broker has descriptors leave enough for clients and new logs.
-func TestHTTPConnectionsLeaveDescriptors(t *testing.T) {
+func TestHTTPConnectionsDoNotExhaustFileDescriptors(t *testing.T) {
 	testkit.SlowParallel(t)
 	b := proc.New(t, proc.Options{MaxOpenFiles: 1024, Settings: []string{"max.connections=300"}})
 	b.Start()

@@ -52,7 +52,7 @@ func TestLogDirsShareEachNewTopicEvenly(t *testing.T) {
 	}
 }
 
-func TestLogDirsAreDescribedAbsoluteAndMovedToByBothPaths(t *testing.T) {
+func TestLogDirsAreReportedAsAbsoluteAndAcceptBothPathForms(t *testing.T) {
 	c, relative, absolute := twoRelativeDirs(t)
 	c.Start()
 	c.MustKctl("topic", "create", "t", "-p", "1")

@@ -11,7 +11,7 @@ import (
 )
 
 // A pager shows comments, and those for tests have commands that delete a broker's data.
-func TestInstalledManualLacksOnlyTheComments(t *testing.T) {
+func TestInstalledManualOmitsOnlyTheComments(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "the manual")
 	if printedText, err := exec.Command("../../scripts/manual.sh", dir).CombinedOutput(); err != nil {

@@ -60,7 +60,7 @@ func requireJournalRejected(t *testing.T, b *proc.Broker, released string) {
 	b.SetBinary(proc.Binary(t))
 }
 
-func TestPreviousReleaseRefusesTheMetadataJournalUntilACleanShutdown(t *testing.T) {
+func TestPreviousReleaseRejectsTheMetadataJournalUntilACleanShutdown(t *testing.T) {
 	testkit.SlowParallel(t)
 	released := proc.PreviousRelease(t)
 	b := proc.New(t, proc.Options{})

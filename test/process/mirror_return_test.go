@@ -31,8 +31,8 @@ func (s testCluster) awaitWritable(topic, value string) {
 	})
 }
 
-// TestMirrorBackRefusesOrFinishes goes through what can hold `back` up, with a topic for each.
-func TestMirrorBackRefusesOrFinishes(t *testing.T) {
+// TestMirrorBackIsRejectedOrFinishes goes through what can hold `back` up, with a topic for each.
+func TestMirrorBackIsRejectedOrFinishes(t *testing.T) {
 	testkit.SlowParallel(t)
 	source, local := startMirrorClusters(t, 1, 1, proc.Options{})
 	for _, topic := range []string{"plain", "idle", "late", "read", "open", "trimmed", "failed"} {
@@ -127,9 +127,9 @@ func TestMirrorBackRefusesOrFinishes(t *testing.T) {
 	source.requireValues("failed", "a b c d")
 }
 
-// TestMirrorBackToKarst returns by a mirror in the other direction. The old source has a record
+// TestMirrorFailbackToKarst returns by a mirror in the other direction. The old source has a record
 // that was never copied in one topic, and none in the other.
-func TestMirrorBackToKarst(t *testing.T) {
+func TestMirrorFailbackToKarst(t *testing.T) {
 	testkit.SlowParallel(t)
 	home, away := startMirrorClusters(t, 1, 1, proc.Options{})
 	home.topic("moved", 1)
@@ -172,9 +172,9 @@ func TestMirrorBackToKarst(t *testing.T) {
 	}
 }
 
-// TestMirrorRehearsal fails over, writes, and copies the topic again while a broker is down. That
+// TestMirrorFailoverDrill fails over, writes, and copies the topic again while a broker is down. That
 // broker returns with the rehearsal's records, under the same topic id and at offsets in use.
-func TestMirrorRehearsal(t *testing.T) {
+func TestMirrorFailoverDrill(t *testing.T) {
 	testkit.SlowParallel(t)
 	source, local := startMirrorClusters(t, 1, 3, proc.Options{})
 	source.topic("t", 1)

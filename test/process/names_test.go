@@ -24,7 +24,7 @@ func hostileNames() []string {
 }
 
 // Every request that may bring a topic into being, and those that name one, in every version they have had.
-func TestTopicNamesDoNotLeaveTheDataDirectory(t *testing.T) {
+func TestTopicNamesCannotEscapeTheDataDirectory(t *testing.T) {
 	t.Parallel()
 	outside := t.TempDir()
 	b := karsttest.Start(t, karsttest.OnDisk(filepath.Join(outside, "data")), karsttest.Topic("plain", 1))

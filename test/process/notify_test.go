@@ -60,7 +60,7 @@ func (c *webhookReceiver) count(note string) int {
 	return len(slices.DeleteFunc(slices.Clone(c.notes), func(n string) bool { return n != note }))
 }
 
-func TestAPersonIsToldOnceThroughRestartsAndALostQuorum(t *testing.T) {
+func TestWebhookIsNotifiedOnceAcrossRestartsAndALostQuorum(t *testing.T) {
 	testkit.SlowParallel(t)
 	var chat webhookReceiver
 	receiver := httptest.NewServer(&chat)
@@ -117,7 +117,7 @@ func TestAPersonIsToldOnceThroughRestartsAndALostQuorum(t *testing.T) {
 	}
 }
 
-func TestABrokerThatKeepsCrashingIsAFinding(t *testing.T) {
+func TestCrashLoopingBrokerRaisesAFinding(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 1)
 	c.Start()
@@ -132,7 +132,7 @@ func TestABrokerThatKeepsCrashingIsAFinding(t *testing.T) {
 	}
 }
 
-func TestAcceptedFindingsOutlastAnUpgradeAndRollback(t *testing.T) {
+func TestAcceptedFindingsSurviveAnUpgradeAndRollback(t *testing.T) {
 	testkit.SlowParallel(t)
 	old := proc.PreviousRelease(t)
 	c := proc.NewCluster(t, 3)

@@ -50,7 +50,7 @@ func (s testCluster) commitOne(topic, value string) {
 }
 
 // Only broker 2 knows of a topic. It starts when the two others have elected a controller.
-func TestIntactBrokerRefusesAMajorityWithOlderMetadata(t *testing.T) {
+func TestIntactBrokerRejectsAMajorityWithOlderMetadata(t *testing.T) {
 	s := startForBrokerLoss(t, 3)
 	s.awaitVoters()
 	behind, intact, restored := s.Broker(1), s.Broker(2), s.Broker(3)
@@ -80,7 +80,7 @@ func TestIntactBrokerRefusesAMajorityWithOlderMetadata(t *testing.T) {
 	s.requireWorking(map[string]string{"meanwhile": "a b c"})
 }
 
-func TestLoneBrokerRefusesMetadataThatIsOlderThanItsLogs(t *testing.T) {
+func TestSingleBrokerRejectsMetadataThatIsOlderThanItsLogs(t *testing.T) {
 	s := startForBrokerLoss(t, 1)
 	b := s.Broker(1)
 	s.createOnBrokers("known", "1")
@@ -164,7 +164,7 @@ func TestMirrorFollowsARecoveredSource(t *testing.T) {
 	standby.requireValues("t", "a b c d")
 }
 
-func TestRecoveredStandbyGoesOnCopying(t *testing.T) {
+func TestRecoveredStandbyResumesMirroring(t *testing.T) {
 	source, standby := mirrored(t)
 	snapshot := standby.Broker(1).Snapshot()
 	source.commitOne("t", "c")
@@ -182,7 +182,7 @@ func TestRecoveredStandbyGoesOnCopying(t *testing.T) {
 	}
 }
 
-func TestRecoveriesGiveNoSchemaIDTwice(t *testing.T) {
+func TestRecoveriesNeverReuseASchemaID(t *testing.T) {
 	s := startForBrokerLoss(t, 1)
 	b := s.Broker(1)
 	id := regexp.MustCompile(`"id":\d+`)

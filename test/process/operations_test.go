@@ -46,8 +46,8 @@ func newMachines(t *testing.T) *machines {
 	return m
 }
 
-// TestOperations does what docs/operations.md says.
-func TestOperations(t *testing.T) {
+// TestOperationsPage does what docs/operations.md says.
+func TestOperationsPage(t *testing.T) {
 	testkit.SlowParallel(t)
 	m := newMachines(t)
 	m.follow(m.read("operations.md"))
@@ -60,7 +60,7 @@ var snapshotsSection = regexp.MustCompile(`(?s)\n## Restore disk snapshots.*?\n#
 func TestDiskSnapshotsPage(t *testing.T) {
 	testkit.SlowParallel(t)
 	m := newMachines(t)
-	m.net = fmt.Sprintf("127.%d.%d", 250+os.Getpid()%5, os.Getpid()/5%250) // TestOperations runs beside this test
+	m.net = fmt.Sprintf("127.%d.%d", 250+os.Getpid()%5, os.Getpid()/5%250) // TestOperationsPage runs beside this test
 	forming, _, _ := strings.Cut(m.read("operations.md"), "\n- Open the cluster port")
 	m.follow(forming)
 	onEach := func(line string) {

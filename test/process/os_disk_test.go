@@ -45,7 +45,7 @@ func freeBytes(t *testing.T, dir string) int64 {
 
 // A disk fills up. Producers are told to try again before nothing is left; reading, deleting, retention and the metadata
 // log go on; when there is room again, so does writing, by itself.
-func TestOSFullDiskRefusesAndResumes(t *testing.T) {
+func TestOSFullDiskRejectsWritesAndResumes(t *testing.T) {
 	testkit.NeedsRoot(t)
 	disk := smallDisk(t, "64")
 	b := proc.New(t, proc.Options{Data: filepath.Join(disk, "data"), Settings: []string{
@@ -145,7 +145,7 @@ func TestOSAppendOnAFullDiskLeavesWholeBatches(t *testing.T) {
 }
 
 // The same without a restart: space returns while the broker runs.
-func TestOSAppendGoesOnWhenAFullDiskHasRoomAgain(t *testing.T) {
+func TestOSAppendResumesWhenAFullDiskHasSpaceAgain(t *testing.T) {
 	testkit.NeedsRoot(t)
 	disk := smallDisk(t, "64")
 	b := proc.New(t, proc.Options{Data: filepath.Join(disk, "data"), Settings: []string{"karst.disk.reserve=0", "log.segment.bytes=4194304"}})

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-func TestOSDoctorNamesAnOfflineDirectory(t *testing.T) {
+func TestOSDoctorReportsAnOfflineDirectory(t *testing.T) {
 	testkit.NeedsRoot(t)
 	c := healthyThree(t)
 	c.MustKctl("topic", "create", "t", "-p", "1", "-r", "3", "--config", "karst.durability=fsync")

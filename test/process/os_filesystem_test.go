@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-func TestOSRefusedSendfileFallsBackToCopying(t *testing.T) {
+func TestOSFailedSendfileFallsBackToCopying(t *testing.T) {
 	testkit.NeedsRoot(t)
 	b := proc.New(t, proc.Options{})
 	b.Start()

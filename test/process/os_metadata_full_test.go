@@ -21,7 +21,7 @@ import (
 )
 
 // Followers are never dropped for their lag here, and broker 3 cannot leave by itself.
-func TestOSFullMetadataDiskStopsNoWriter(t *testing.T) {
+func TestOSFullMetadataDiskStopsNoProducer(t *testing.T) {
 	testkit.NeedsRoot(t)
 	for name, logsToo := range map[string]bool{"with the logs": true, "alone": false} {
 		t.Run(name, func(t *testing.T) {

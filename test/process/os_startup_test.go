@@ -16,7 +16,7 @@ import (
 )
 
 // The disk is too small for a ballast file, so the broker has no space of its own to release.
-func TestOSStartOnAFullDiskSaysWhatToFree(t *testing.T) {
+func TestOSStartupOnAFullDiskReportsWhatToFree(t *testing.T) {
 	testkit.NeedsRoot(t)
 	disk := smallDisk(t, "48")
 	b := proc.New(t, proc.Options{Data: filepath.Join(disk, "data")})
@@ -43,7 +43,7 @@ func TestOSStartOnAFullDiskSaysWhatToFree(t *testing.T) {
 
 // A full XFS cannot create even an empty file. A limit on inodes has that effect, and makes each file
 // that a first start or a restart creates fail in turn.
-func TestOSStartThatCannotCreateAFileSaysWhatToFree(t *testing.T) {
+func TestOSStartupThatCannotCreateAFileReportsWhatToFree(t *testing.T) {
 	testkit.NeedsRoot(t)
 	for _, restart := range []bool{false, true} {
 		served := false
@@ -88,7 +88,7 @@ func TestOSCompatImageTakesOverItsVolumeAndDropsRoot(t *testing.T) {
 }
 
 // The broker's user can replace its directories by links, which must not get it other files at the next start as root.
-func TestOSCompatImageFollowsOnlyRootsLinks(t *testing.T) {
+func TestOSCompatImageFollowsOnlySymlinksOwnedByRoot(t *testing.T) {
 	testkit.NeedsRoot(t)
 	for _, owner := range []int{0, 1001} {
 		target, volume := t.TempDir(), t.TempDir()

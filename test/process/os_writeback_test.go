@@ -19,7 +19,7 @@ import (
 )
 
 // The disk is thinly provisioned, and its pool runs full while the kernel writes the segments back.
-func TestOSOneRestartAfterFailedWriteBacks(t *testing.T) {
+func TestOSOneRestartRecoversFromFailedWritebacks(t *testing.T) {
 	testkit.NeedsRoot(t)
 	for _, end := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} { // only a stop learns of the errors
 		t.Run("journal "+end.String(), func(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-func TestValuesOfAReleaseKeepTheirMeaning(t *testing.T) {
+func TestSettingsOfAReleaseKeepTheirMeaning(t *testing.T) {
 	testkit.SlowParallel(t)
 	old := proc.Release(t, "0.1.0")
 	c := proc.NewClusterOf(t, 1, func(int) proc.Options { return proc.Options{Settings: []string{"log.retention.ms=6M"}} })

@@ -152,7 +152,7 @@ func BenchmarkQueueWithDelayedJobs(b *testing.B) {
 	q.awaitSeen(2 * jobs)
 }
 
-func BenchmarkQueueWithoutWaitsBesideTheRelease(b *testing.B) {
+func BenchmarkQueueWithoutDelaysAgainstTheRelease(b *testing.B) {
 	const jobs = 3_000_000
 	for name, binary := range map[string]string{proc.PreviousVersion: proc.PreviousRelease(b), "now": proc.Binary(b)} {
 		b.Run(name, func(b *testing.B) {

@@ -22,7 +22,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-var queueSeeds = flag.Int("queue-seeds", 2, "number of stories of a work queue; -run TestQueueStory/^N$ repeats one")
+var queueSeeds = flag.Int("queue-seeds", 2, "number of stories of a work queue; -run TestQueueScenario/^N$ repeats one")
 
 // scenarioProgram exits with 0 after a signal, as many programs do, although its job is not done.
 const scenarioProgram = `trap 'exit 0' INT TERM; job=$(cat)
@@ -44,9 +44,9 @@ type queueScenario struct {
 	first     [3]int64      // no earlier offset may be counted
 }
 
-// TestQueueStory draws starts, signals, restarts, deletions and transactions. Each job must then be
+// TestQueueScenario draws starts, signals, restarts, deletions and transactions. Each job must then be
 // done, waiting, a dead letter or counted as lost.
-func TestQueueStory(t *testing.T) {
+func TestQueueScenario(t *testing.T) {
 	testkit.SlowParallel(t)
 	for seed := 1; seed <= *queueSeeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -41,7 +41,7 @@ func (s testCluster) awaitVoters() {
 	testkit.Eventually(s.t, "all three brokers vote", func() bool { return voters(s.t, s.Cluster) == 3 })
 }
 
-func TestBrokerTakesItsRealDiskBack(t *testing.T) {
+func TestBrokerRejoinsWithItsOriginalDisk(t *testing.T) {
 	s := startForBrokerLoss(t, 3)
 	s.createOnBrokers("only", "3")
 	s.createOnBrokers("all", "3,1,2")
@@ -63,7 +63,7 @@ func TestBrokerTakesItsRealDiskBack(t *testing.T) {
 }
 
 // The start without the disk gets the broker's id, and fails before it registers.
-func TestRealDiskComesBackAfterAFailedStart(t *testing.T) {
+func TestOriginalDiskRejoinsAfterAFailedStartup(t *testing.T) {
 	s := startForBrokerLoss(t, 3)
 	b := s.Broker(3)
 	b.Stop()
@@ -75,7 +75,7 @@ func TestRealDiskComesBackAfterAFailedStart(t *testing.T) {
 	s.awaitVoters()
 }
 
-func TestRealDiskDisplacesNoBrokerAndUndoesNoRemoval(t *testing.T) {
+func TestOriginalDiskDisplacesNoBrokerAndUndoesNoRemoval(t *testing.T) {
 	s := startForBrokerLoss(t, 3)
 	old := s.Add(4)
 	old.Start()
@@ -124,7 +124,7 @@ func TestBrokerWithOlderMetadataRejoins(t *testing.T) {
 }
 
 // Only the leader knows that raft/ is older, if the log directories record the last run.
-func TestLeaderRevealsOlderMetadata(t *testing.T) {
+func TestRaftLeaderRevealsOlderMetadata(t *testing.T) {
 	s := startForBrokerLoss(t, 3)
 	round := 0
 	// A round tells the leader nothing if an election comes between, or no heartbeat does.
@@ -145,7 +145,7 @@ func TestLeaderRevealsOlderMetadata(t *testing.T) {
 }
 
 // A broker that is killed while it registers may lack that entry, which the others have committed.
-func TestMissedRegistrationIsNoOlderMetadata(t *testing.T) {
+func TestMissedRegistrationIsNotAMetadataRollback(t *testing.T) {
 	s := startForBrokerLoss(t, 3)
 	b := s.Broker(3)
 	b.Stop()
@@ -162,7 +162,7 @@ func TestMissedRegistrationIsNoOlderMetadata(t *testing.T) {
 	}
 }
 
-func TestOlderMetadataKeepsAVoteThatIsNeeded(t *testing.T) {
+func TestBrokerWithOlderMetadataStaysAVoterIfTheQuorumNeedsIt(t *testing.T) {
 	s := startForBrokerLoss(t, 3)
 	b := s.Broker(3)
 	b.Stop()
@@ -177,7 +177,7 @@ func TestOlderMetadataKeepsAVoteThatIsNeeded(t *testing.T) {
 	s.createOnBrokers("after", "3,1")
 }
 
-func TestFilesVanishUnderARunningBroker(t *testing.T) {
+func TestFilesAreDeletedUnderARunningBroker(t *testing.T) {
 	s := startForBrokerLoss(t, 3)
 	s.createOnBrokers("all", "3,1,2", "min.insync.replicas=2")
 	b := s.Broker(3)
@@ -195,7 +195,7 @@ func TestFilesVanishUnderARunningBroker(t *testing.T) {
 	s.requireWorking(map[string]string{"all": "a b c"})
 }
 
-func TestOnlyCopyVanishesUnderARunningBroker(t *testing.T) {
+func TestOnlyReplicaIsDeletedUnderARunningBroker(t *testing.T) {
 	s := startForBrokerLoss(t, 1)
 	s.createOnBrokers("only", "1", "karst.durability=fsync")
 	b := s.Broker(1)

@@ -19,7 +19,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-var allMistakes = flag.Bool("all-slips", false, "whether TestSlipsInARenewal tries all its slips, and not only the first")
+var allMistakes = flag.Bool("all-slips", false, "whether TestCertificateRotationMistakes tries all its slips, and not only the first")
 
 // rotationCluster is a cluster with TLS on every port, and a company's CA with an intermediate.
 type rotationCluster struct {
@@ -140,7 +140,7 @@ func (r *rotationCluster) mistakes() []certMistake {
 	}
 }
 
-func TestSlipsInARenewal(t *testing.T) {
+func TestCertificateRotationMistakes(t *testing.T) {
 	testkit.SlowParallel(t)
 	r := startRotationCluster(t)
 	r.MustKctl("topic", "create", "t", "-p", "3", "-r", "3")

@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-func TestFollowerThatCopiesRestoredRecordsAgainReportsNoLoss(t *testing.T) {
+func TestFollowerThatRefetchesRestoredRecordsReportsNoLoss(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 3, "karst.store=file://"+t.TempDir(), "karst.backup=true", "karst.backup.interval.ms=0")
 	c.Start()

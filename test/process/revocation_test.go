@@ -152,7 +152,7 @@ func TestRevocationReachesEveryBroker(t *testing.T) {
 	c.awaitOutput("root", 0, "user", "list")
 }
 
-func TestRevokedBrokerCertificateLosesItsLinks(t *testing.T) {
+func TestBrokerWithARevokedCertificateIsDisconnected(t *testing.T) {
 	testkit.SlowParallel(t)
 	c, ca := proc.NewCluster(t, 3), certstest.NewCA("cluster")
 	lists := certstest.File(t, ca.CRL(time.Now()))

@@ -126,7 +126,7 @@ func requireJSONWaitsForTheSetting(s testCluster, proxy string, id int32) {
 	s.MustKctl("config", "unset", "broker", "default", "karst.json.confluent")
 }
 
-func TestTheRegistrysTopicGainsReplicasAsBrokersJoin(t *testing.T) {
+func TestRegistryTopicGainsReplicasAsBrokersJoin(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 1)
 	c.Start()

@@ -84,8 +84,8 @@ func portsFree(base int) bool {
 	return true
 }
 
-// TestClusterScriptSaysWhichBrokerDied: a port is taken, and the script fails with the broker and the port.
-func TestClusterScriptSaysWhichBrokerDied(t *testing.T) {
+// TestClusterScriptReportsWhichBrokerDied: a port is taken, and the script fails with the broker and the port.
+func TestClusterScriptReportsWhichBrokerDied(t *testing.T) {
 	testkit.Slow(t)
 	var base int
 	var l net.Listener

@@ -11,7 +11,7 @@ import (
 
 // Each broker starts alone, as after the installation of a package, and gets the settings of a
 // cluster only then. The test then follows the findings' advice, or empties every broker.
-func TestThreeClustersThatWereMeantToBeOne(t *testing.T) {
+func TestAccidentallySplitClusterIsReportedAndFixed(t *testing.T) {
 	testkit.SlowParallel(t)
 	for name, kept := range map[string]int{"keep one": 1, "start afresh": 0} {
 		t.Run(name, func(t *testing.T) {

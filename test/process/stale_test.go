@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-func TestWithoutAQuorumEveryCommandAndPageSaysSo(t *testing.T) {
+func TestEveryCommandAndPageReportsALostQuorum(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := healthyThree(t)
 	c.MustKctl("topic", "create", "t", "-p", "3", "-r", "3")

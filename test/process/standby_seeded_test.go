@@ -7,10 +7,10 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// TestStandbyThereAndBackTwice moves the clients from the main site to the standby and back, twice.
+// TestStandbyFailsOverAndBackTwice moves the clients from the main site to the standby and back, twice.
 // Two of the switches are planned, and the main site is lost at least once. Users work before and
 // after each new mirror is created.
-func TestStandbyThereAndBackTwice(t *testing.T) {
+func TestStandbyFailsOverAndBackTwice(t *testing.T) {
 	testkit.SlowParallel(t)
 	forEachSeed(t, "main", "standby", func(r *seededRun) {
 		s := r.newService(r.sites[0], r.sites[1], "standby")

@@ -63,7 +63,7 @@ func awaitBrokerCount(t *testing.T, addr string, want int) {
 	})
 }
 
-func TestKafkasVotersFormOneCluster(t *testing.T) {
+func TestKafkaQuorumVotersFormOneCluster(t *testing.T) {
 	testkit.SlowParallel(t)
 	brokers := kafkaBrokers(t, 4, 3, "")
 	first := brokers[0]
@@ -138,7 +138,7 @@ func TestReleasedDataIsNotMergedByVoters(t *testing.T) {
 	requireText(t, b.Log(), "clusters cannot be merged", "karst.bootstrap=true")
 }
 
-func TestStartIsAnnouncedToMachines(t *testing.T) {
+func TestStartupIsAnnouncedToSystemdAndInJSON(t *testing.T) {
 	t.Parallel()
 	dir, err := os.MkdirTemp("/tmp", "karst") // a socket's path has at most 104 bytes
 	if err != nil {
@@ -198,7 +198,7 @@ func TestClosedTerminalStopsTheBrokerCleanly(t *testing.T) {
 }
 
 // The steps of Kafka's quick start. TMPDIR confines kafka-server-stop to this test's broker.
-func TestKafkasServerScripts(t *testing.T) {
+func TestKafkaServerScripts(t *testing.T) {
 	t.Parallel()
 	dir, addr := t.TempDir(), proc.New(t, proc.Options{}).Addr
 	write(t, dir, "server.properties", []byte("node.id=5\nlog.dirs=a,b\nlisteners=PLAINTEXT://127.0.0.1:0\nkarst.http.addr=\n"))

@@ -16,7 +16,7 @@ import (
 )
 
 // The manual's commands, on a directory that has only a .log file, with damage in its middle.
-func TestRecordsComeOutOfAStrayLog(t *testing.T) {
+func TestRecordsAreRecoveredFromAStrayLog(t *testing.T) {
 	s := startForBrokerLoss(t, 1)
 	var log []byte
 	var want []*kgo.Record

@@ -27,7 +27,7 @@ func awaitStrays(t *testing.T, b *proc.Broker, want ...string) {
 	})
 }
 
-func TestBrokerThatReturnsDeletesOnlyWhatIsProvablySpare(t *testing.T) {
+func TestReturningBrokerDeletesOnlyLogsKnownToBeRedundant(t *testing.T) {
 	s := startForBrokerLoss(t, 4)
 	for _, topic := range []string{"moved", "deleted", "again", "kept"} {
 		s.createOnBrokers(topic, "4,1,2")

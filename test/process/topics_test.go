@@ -12,9 +12,9 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// TestTopicIsThereWhenItsCreationIsAnswered: whoever creates a topic through a broker can write to it by that broker's word
+// TestTopicExistsWhenCreateTopicsResponds: whoever creates a topic through a broker can write to it by that broker's word
 // at once. An answer that came before the broker itself knew of the topic would show as an unknown one.
-func TestTopicIsThereWhenItsCreationIsAnswered(t *testing.T) {
+func TestTopicExistsWhenCreateTopicsResponds(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 3)
 	c.Start()

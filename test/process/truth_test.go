@@ -21,8 +21,8 @@ type statusChecker struct {
 	c *proc.Cluster
 }
 
-// TestStatusTellsTheTruth while brokers are killed, stand still and are restarted, and while the quorum is lost.
-func TestStatusTellsTheTruth(t *testing.T) {
+// TestStatusIsAccurateDuringFailures while brokers are killed, stand still and are restarted, and while the quorum is lost.
+func TestStatusIsAccurateDuringFailures(t *testing.T) {
 	testkit.Slow(t)
 	c, d := started(t, 3)
 	w := &statusChecker{t, c}

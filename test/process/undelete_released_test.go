@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-func TestDeletedTopicsOutlastAnUpgradeAndRollback(t *testing.T) {
+func TestDeletedTopicsSurviveAnUpgradeAndRollback(t *testing.T) {
 	testkit.SlowParallel(t)
 	old, current := proc.PreviousRelease(t), proc.Binary(t)
 	c := proc.NewCluster(t, 3, "offsets.topic.num.partitions=3")

@@ -9,7 +9,7 @@ import (
 )
 
 // As a pod whose name still leads to its old address.
-func TestABrokerThatTheLeaderCannotReachSaysSo(t *testing.T) {
+func TestBrokerReportsThatTheLeaderCannotReachIt(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := healthyThree(t)
 	old, err := net.Listen("tcp", "127.0.0.1:0") // nothing answers there

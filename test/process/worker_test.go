@@ -128,7 +128,7 @@ func TestJobFinishesAndCountsAfterSIGTERMToTheWorkerAlone(t *testing.T) {
 	}
 }
 
-func TestWorkerAcceptsNoDisturbedRun(t *testing.T) {
+func TestWorkerAcceptsNoInterruptedJob(t *testing.T) {
 	testkit.NeedsLinux(t)
 	testkit.SlowParallel(t)
 	w := startWorkerCluster(t, 1, "share.delivery.count.limit=10")

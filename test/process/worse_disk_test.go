@@ -130,7 +130,7 @@ func (s degradedReplica) dismiss(evidence ...string) {
 	s.ApplyDoctorFix("records-lost", "--yes")
 }
 
-func TestLastReplicaInSyncComesBackWorse(t *testing.T) {
+func TestLastInSyncReplicaReturnsWithLessData(t *testing.T) {
 	testkit.SlowParallel(t)
 	t.Run("without the partition, and repaired", func(t *testing.T) {
 		s := newDegradedReplica(t, "3,1,2")
@@ -182,7 +182,7 @@ func TestLastReplicaInSyncComesBackWorse(t *testing.T) {
 	})
 }
 
-func TestRepairedFollowerIsCopiedAgain(t *testing.T) {
+func TestRepairedFollowerIsRebuilt(t *testing.T) {
 	s := newDegradedReplica(t, "3,1,2")
 	s.write("t", "rotten", "d")
 	s.AwaitHealth()
@@ -193,7 +193,7 @@ func TestRepairedFollowerIsCopiedAgain(t *testing.T) {
 	s.AwaitNoFinding("records-lost")
 }
 
-func TestLateReplicaKeepsItsRecordsAsideAlsoUnderThePreviousRelease(t *testing.T) {
+func TestLateReplicaQuarantinesItsRecordsAlsoUnderThePreviousRelease(t *testing.T) {
 	released := proc.PreviousRelease(t)
 	s := newDegradedReplica(t, "3,1")
 	s.write("t", "precious")
@@ -236,7 +236,7 @@ func TestUncleanElectionReplacesALeaderThatCannotServe(t *testing.T) {
 	s.AwaitFinding("records-lost")
 }
 
-func TestLossOfTheOnlyReplicaIsToldUntilItIsDismissed(t *testing.T) {
+func TestLossOfTheOnlyReplicaIsReportedUntilItIsDismissed(t *testing.T) {
 	s := newDegradedReplica(t, "3")
 	s.commitAt("t", 2)
 	s.AwaitHealth()
@@ -254,7 +254,7 @@ func TestLossOfTheOnlyReplicaIsToldUntilItIsDismissed(t *testing.T) {
 	s.AwaitNoFinding("records-lost")
 }
 
-func TestBothDisksOfABrokerHaveTakenWrites(t *testing.T) {
+func TestLossIsReportedWhenBothDisksOfABrokerAcceptedWrites(t *testing.T) {
 	s := newDegradedReplica(t, "3")
 	s.Broker(3).Stop()
 	mountRealDisk := s.snapshot()
@@ -273,7 +273,7 @@ func TestBothDisksOfABrokerHaveTakenWrites(t *testing.T) {
 	requireText(t, kept, `"a"`, `"b"`)
 }
 
-func TestFormerReplicaKeepsWhatAnUnknowingLeaderLacks(t *testing.T) {
+func TestFormerReplicaKeepsRecordsThatTheLeaderSilentlyLost(t *testing.T) {
 	s := newDegradedReplica(t, "3,1")
 	s.leaveAlone(1)
 	s.emptyWithoutATrace()
@@ -283,7 +283,7 @@ func TestFormerReplicaKeepsWhatAnUnknowingLeaderLacks(t *testing.T) {
 	s.requireOutput("broker prune 1 --yes", 0, "; use --kept to delete protected logs")
 }
 
-func TestDamagedJournalOfAReplicaLosesNothing(t *testing.T) {
+func TestCorruptJournalOfAReplicaLosesNothing(t *testing.T) {
 	s := degradedReplica{startForBrokerLoss(t, 3)}
 	s.createOnBrokers("first", "3,1,2")
 	s.createOnBrokers("t", "3,1,2", "min.insync.replicas=2")
@@ -323,7 +323,7 @@ func leadingWithAHole(t *testing.T) degradedReplica {
 	return s
 }
 
-func TestLateReplicaTellsOfAHoleOnce(t *testing.T) {
+func TestLateReplicaReportsAHoleOnce(t *testing.T) {
 	s := leadingWithAHole(t)
 	s.Broker(1).Start()
 	testkit.Eventually(t, "the follower has stored that it knows of the hole", func() bool {
@@ -338,7 +338,7 @@ func TestLateReplicaTellsOfAHoleOnce(t *testing.T) {
 	s.AwaitNoFinding("records-lost")
 }
 
-func TestFormerReplicaKeepsWhatARepairHasGivenUp(t *testing.T) {
+func TestFormerReplicaKeepsRecordsThatARepairDiscarded(t *testing.T) {
 	s := leadingWithAHole(t)
 	s.MustKctl("partition", "reassign", "t", "--to", "3,2", "--yes", "--wait")
 	s.Broker(1).Start()

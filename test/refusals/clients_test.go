@@ -28,7 +28,7 @@ func write(t *testing.T, cl *kgo.Client, topic, value string) error {
 	return cl.ProduceSync(t.Context(), &kgo.Record{Topic: topic, Value: []byte(value)}).FirstErr()
 }
 
-func TestATopicThatRefusesWritesNamesItsWriter(t *testing.T) {
+func TestRejectedWritesAreReportedWithTheirProducer(t *testing.T) {
 	t.Parallel()
 	r := start(t, nil)
 	r.mustKctl("topic create orders -c max.message.bytes=1000")
@@ -44,7 +44,7 @@ func TestATopicThatRefusesWritesNamesItsWriter(t *testing.T) {
 	r.Must(has(r.doctor(), "[]"))
 }
 
-func TestAProducerWithoutAcksIsNamedToo(t *testing.T) {
+func TestProducerWithAcksZeroIsReportedToo(t *testing.T) {
 	t.Parallel()
 	r := start(t, nil)
 	r.mustKctl("topic create orders -c cleanup.policy=compact")
@@ -56,7 +56,7 @@ func TestAProducerWithoutAcksIsNamedToo(t *testing.T) {
 	})
 }
 
-func TestAGroupThatIsTooLargeIsToldItsSetting(t *testing.T) {
+func TestOversizedGroupIsReportedWithItsSetting(t *testing.T) {
 	t.Parallel()
 	r := start(t, nil)
 	cl, member := r.client(), ""
@@ -84,7 +84,7 @@ func TestAGroupThatIsTooLargeIsToldItsSetting(t *testing.T) {
 }
 
 // The metadata refuses an id beyond its limit with a code that usually blames the client.
-func TestTheLimitOnTransactionalIDsFailsHealth(t *testing.T) {
+func TestTransactionalIDLimitFailsTheHealthCheck(t *testing.T) {
 	t.Parallel()
 	r := start(t, func(api protocol.API) protocol.API {
 		if api.Key != kmsg.InitProducerID.Int16() {
@@ -103,7 +103,7 @@ func TestTheLimitOnTransactionalIDsFailsHealth(t *testing.T) {
 	r.mustKctl("cluster health")
 }
 
-func TestWrongRequestsDoNotBlameTheCluster(t *testing.T) {
+func TestInvalidRequestsDoNotCountAsClusterErrors(t *testing.T) {
 	t.Parallel()
 	r := start(t, nil)
 	r.mustKctl("topic create t")
@@ -124,7 +124,7 @@ func TestWrongRequestsDoNotBlameTheCluster(t *testing.T) {
 	r.mustKctl("cluster health")
 }
 
-func TestAskingAboutGroupsBeforeTheFirstDoesNotBlameTheCluster(t *testing.T) {
+func TestGroupRequestsBeforeAnyGroupExistsDoNotCountAsClusterErrors(t *testing.T) {
 	t.Parallel()
 	r := start(t, nil)
 	cl := r.client()
@@ -135,7 +135,7 @@ func TestAskingAboutGroupsBeforeTheFirstDoesNotBlameTheCluster(t *testing.T) {
 	r.Must(has(r.doctor(), "COORDINATOR_NOT_AVAILABLE", "!requests-failing"))
 }
 
-func TestPortChecksAreNoFinding(t *testing.T) {
+func TestPortProbesRaiseNoFinding(t *testing.T) {
 	t.Parallel()
 	r := start(t, nil)
 	r.forAMinute(func() {
@@ -153,7 +153,7 @@ func TestPortChecksAreNoFinding(t *testing.T) {
 	r.Must(has(r.doctor(), "[]"))
 }
 
-func TestHTTPAndTheRegistryAreCountedWithoutTheirRecords(t *testing.T) {
+func TestHTTPAndRegistryErrorsAreCountedWithoutRecordContents(t *testing.T) {
 	t.Parallel()
 	r := start(t, nil)
 	r.mustKctl("topic create cards -c karst.schema.validation=payload -c confluent.value.schema.validation=true")
@@ -172,7 +172,7 @@ func TestHTTPAndTheRegistryAreCountedWithoutTheirRecords(t *testing.T) {
 	r.Must(has(r.doctor(), "HTTP requests", "does not match schema", "!4111-", "Registry requests", "pay-value", "missing"))
 }
 
-func TestALimitOnConnectionsIsSeenFromInside(t *testing.T) {
+func TestConnectionLimitIsReportedByTheBroker(t *testing.T) {
 	t.Parallel()
 	r := start(t, nil, "max.connections=3")
 	dial := func() net.Conn {
@@ -189,7 +189,7 @@ func TestALimitOnConnectionsIsSeenFromInside(t *testing.T) {
 	})
 }
 
-func TestLoginsAndRightsAreToldOnlyToThoseWhoMaySeeThem(t *testing.T) {
+func TestAuthFailuresAreShownOnlyToAuthorizedUsers(t *testing.T) {
 	t.Parallel()
 	r := startSecured(t)
 	r.mustKctl("acl create --allow watch --op describe --cluster")
@@ -233,7 +233,7 @@ func (r *testCluster) bundle() string {
 	return string(bundle)
 }
 
-func TestProducersThatFenceEachOtherAreTold(t *testing.T) {
+func TestProducersThatFenceEachOtherAreReported(t *testing.T) {
 	t.Parallel()
 	r := start(t, nil)
 	r.mustKctl("topic create t")
@@ -253,7 +253,7 @@ func TestProducersThatFenceEachOtherAreTold(t *testing.T) {
 	r.Must(has(r.doctor(), `"transactional id pay"`, "its own transactional.id"))
 }
 
-func TestAThrottledWriterIsShown(t *testing.T) {
+func TestThrottledProducerIsShown(t *testing.T) {
 	t.Parallel()
 	r := start(t, nil)
 	r.mustKctl("topic create t")
@@ -262,7 +262,7 @@ func TestAThrottledWriterIsShown(t *testing.T) {
 	r.Must(has(r.mustKctl("topic describe t"), "throttled by a quota 1 time"))
 }
 
-func TestAProducersAcksAreShown(t *testing.T) {
+func TestProducerAcksSettingIsShown(t *testing.T) {
 	t.Parallel()
 	r := start(t, nil)
 	r.mustKctl("topic create t")
@@ -272,7 +272,7 @@ func TestAProducersAcksAreShown(t *testing.T) {
 	}
 }
 
-func TestRefusalsOfDescribeConfigsAreCounted(t *testing.T) {
+func TestDescribeConfigsErrorsAreCounted(t *testing.T) {
 	t.Parallel()
 	r := start(t, nil)
 	r.send(r.client(), &kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{
@@ -281,7 +281,7 @@ func TestRefusalsOfDescribeConfigsAreCounted(t *testing.T) {
 	r.Must(has(r.get("/metrics"), `error="UNKNOWN_TOPIC_OR_PARTITION",request="DescribeConfigs"} 1`))
 }
 
-func TestAcceptedRefusalsAreShownAndRaiseNothing(t *testing.T) {
+func TestAcceptedClientErrorsAreShownButRaiseNoAlert(t *testing.T) {
 	t.Parallel()
 	r := start(t, nil)
 	r.mustKctl("topic create a b -c cleanup.policy=compact")

@@ -38,7 +38,7 @@ func (r *testCluster) getAs(user, path string) string {
 
 const listDenials = "doctor --only requests-denied -o wide"
 
-func TestOneDeniedRequestIsListedUntilItsCommandIsRun(t *testing.T) {
+func TestDeniedRequestIsListedUntilItsACLIsGranted(t *testing.T) {
 	t.Parallel()
 	r := startSecured(t)
 	r.mustKctl("topic create t u")

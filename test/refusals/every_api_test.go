@@ -96,7 +96,7 @@ func anyHas(texts []string, parts ...string) error {
 	return testkit.ErrorUnless(found, "want %q in one of %.2000q", parts, texts)
 }
 
-func TestAnUnknownErrorOfEachAPIIsToldEverywhere(t *testing.T) {
+func TestUnknownErrorOfEachAPIIsReportedEverywhere(t *testing.T) {
 	testkit.SlowParallel(t)
 	chat := &receiver{}
 	server := httptest.NewServer(chat)

@@ -37,7 +37,7 @@ var commonSettings = rig.Set("default.replication.factor=3", "min.insync.replica
 
 func inRack(b *rig.Broker) { b.Settings = append(b.Settings, fmt.Sprint("broker.rack=", b.ID%racks)) }
 
-func TestCostPerBroker(t *testing.T) {
+func TestPerBrokerCostByClusterSize(t *testing.T) {
 	for size := range strings.SplitSeq(*sizes, ",") {
 		n, err := strconv.Atoi(size)
 		if err != nil {

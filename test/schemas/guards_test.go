@@ -54,7 +54,7 @@ func TestReleasingTheRegistryBySettingNeedsAlterOnTheCluster(t *testing.T) {
 	root.Must(alter(schemasTopic, false, kadm.DeleteConfig, nil))
 }
 
-func TestAFullRegistryKeepsAShareForOthers(t *testing.T) {
+func TestFullRegistryReservesSpaceForOtherUsers(t *testing.T) {
 	t.Parallel()
 	root := startSecuredCluster(t, 1, []string{"app"}, rig.Set("karst.memory.limit=128MiB"))
 	root.grant("app", "t", kadm.OpWrite)
@@ -69,7 +69,7 @@ func TestAFullRegistryKeepsAShareForOthers(t *testing.T) {
 	root.wantError("POST", "/subjects/t-value/versions", large, state.CodeTooLarge, "The registry is full")
 }
 
-func TestReadsOverHTTPAndValuesOfSettingsAreAudited(t *testing.T) {
+func TestHTTPReadsAndSettingValuesAreAudited(t *testing.T) {
 	t.Parallel()
 	log := filepath.Join(t.TempDir(), "audit")
 	s := startSecuredCluster(t, 1, nil, withREST("karst.audit.log="+log))

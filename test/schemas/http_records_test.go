@@ -350,7 +350,7 @@ func schemasEncodeAndValidate(c httpClient) {
 	c.events(path+"?decode=true&start=0").expect("", `"value":{"f":"one"}`)
 }
 
-func TestHTTPGoesOnWhenABrokerLeaves(t *testing.T) {
+func TestHTTPContinuesWhenABrokerStops(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 3, withREST())
 	c, last := s.httpClient(), s.at(2).httpClient()

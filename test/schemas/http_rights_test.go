@@ -57,7 +57,7 @@ func (s *testCluster) revokeAll(user string) {
 	s.Must(err)
 }
 
-func TestEveryHTTPRouteNeedsItsRight(t *testing.T) {
+func TestEveryHTTPRouteRequiresItsPermission(t *testing.T) {
 	t.Parallel()
 	audit := filepath.Join(t.TempDir(), "audit")
 	s := startSecuredCluster(t, 1, []string{"ann"}, withREST("karst.audit.log="+audit))
@@ -111,7 +111,7 @@ func TestEveryHTTPRouteNeedsItsRight(t *testing.T) {
 	})
 }
 
-func TestHTTPStreamEndsWithItsLogin(t *testing.T) {
+func TestHTTPStreamEndsWhenItsCredentialsBecomeInvalid(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startSecuredCluster(t, 1, nil, withREST())
 	path := s.httpClient().authenticatedAs("root").newTopic("t", 1)
@@ -170,7 +170,7 @@ func TestEveryHTTPRouteObeysItsQuota(t *testing.T) {
 
 // Pages of other origins reach neither the HTTP API nor the registry. Without security, neither do
 // proxies on the HTTP port.
-func TestHTTPPortsKeepOutPagesAndProxies(t *testing.T) {
+func TestHTTPPortsRejectCrossOriginPagesAndProxies(t *testing.T) {
 	t.Parallel()
 	const friend = "https://app.example"
 	s := startCluster(t, 1, withREST("karst.http.addr=127.0.0.1:0", "karst.console=true", "karst.registry.addr=127.0.0.1:0",
@@ -222,7 +222,7 @@ func TestHTTPPortsKeepOutPagesAndProxies(t *testing.T) {
 	main.expect("GET /registry/subjects", "", 403, "karst.registry.addr")
 }
 
-func TestHTTPPortsLogInByCertificate(t *testing.T) {
+func TestHTTPPortsAuthenticateByCertificate(t *testing.T) {
 	testkit.SlowParallel(t)
 	ca := certstest.NewCA("ca")
 	server, user := ca.Issue("broker"), ca.Issue("ann")

@@ -103,7 +103,7 @@ func (s *testCluster) adopt() {
 	})
 }
 
-func TestIDsOutliveTheEndOfAMirror(t *testing.T) {
+func TestSchemaIDsSurviveTheEndOfAMirror(t *testing.T) {
 	testkit.SlowParallel(t)
 	for _, action := range []private.MirrorAction{private.MirrorCutover, private.MirrorFailover} {
 		t.Run(string(action), func(t *testing.T) {
@@ -137,7 +137,7 @@ func TestIDsOutliveTheEndOfAMirror(t *testing.T) {
 }
 
 // The source's registry is an idempotent producer, so the end of the copy leaves a marker.
-func TestAFailoverSkipsTheIDsThatAnotherRegistryMayHaveGivenOut(t *testing.T) {
+func TestFailoverSkipsIDsThatAnotherRegistryMayHaveAssigned(t *testing.T) {
 	testkit.SlowParallel(t)
 	old, here := startCluster(t, 1), startCluster(t, 1, rig.Set("mirror.metadata.refresh.interval.ms=200"))
 	old.CreateTopic(schemasTopic, 1, "cleanup.policy=compact")
@@ -184,7 +184,7 @@ func (s *testCluster) restore(q private.RestoreRequest) string {
 // Only t asks for backups. While the point is made, each new record has a new schema.
 //
 // No schema id is reused after a restore, a cut-over or a failover.
-func TestIDsOutliveARestore(t *testing.T) {
+func TestSchemaIDsSurviveARestore(t *testing.T) {
 	testkit.SlowParallel(t)
 	store := t.TempDir()
 	old := startWithStore(t, store)
@@ -234,7 +234,7 @@ func TestIDsOutliveARestore(t *testing.T) {
 	here.checkIDs(texts, highest)
 }
 
-func TestRestoresOfOneBackupShareNoID(t *testing.T) {
+func TestRestoresOfOneBackupAssignDistinctSchemaIDs(t *testing.T) {
 	testkit.SlowParallel(t)
 	store := t.TempDir()
 	s := startWithStore(t, store, "karst.backup=true")
@@ -253,7 +253,7 @@ func TestRestoresOfOneBackupShareNoID(t *testing.T) {
 	}
 }
 
-func TestARestoreSaysWhenRecordsComeWithoutTheirSchemas(t *testing.T) {
+func TestRestoreReportsRecordsWithoutTheirSchemas(t *testing.T) {
 	t.Parallel()
 	store := t.TempDir()
 	old := startWithStore(t, store, "karst.backup=true")

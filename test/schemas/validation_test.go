@@ -57,7 +57,7 @@ func (s *testCluster) wantProduce(c *kgo.Client, r *kgo.Record, want error) {
 	}
 }
 
-func TestTopicsRefuseRecordsWithoutTheirSchema(t *testing.T) {
+func TestTopicsRejectRecordsWithoutTheirSchema(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 3)
 	other := s.register("other-value", "", avroRecord("other"))

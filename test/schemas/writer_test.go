@@ -139,7 +139,7 @@ func TestEveryBrokerShowsEveryAcknowledgedWrite(t *testing.T) {
 	s.wantSchemas(texts)
 }
 
-func TestWithoutALeaderKnownIDsAreServedAndNothingIsNotFound(t *testing.T) {
+func TestLeaderlessRegistryServesKnownIDsAndNeverReturnsNotFound(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 3)
 	known := s.register("t-value", "", avroRecord("a"))
@@ -173,7 +173,7 @@ func TestWithoutALeaderKnownIDsAreServedAndNothingIsNotFound(t *testing.T) {
 	calls.Wait()
 }
 
-func TestClientsCannotDamageTheRegistrysTopic(t *testing.T) {
+func TestClientsCannotCorruptTheRegistryTopic(t *testing.T) {
 	t.Parallel()
 	s := startCluster(t, 1, rig.Set("karst.registry.topic=ids"))
 	id := s.register("s", "", avroRecord("a"))
@@ -234,7 +234,7 @@ func (s *testCluster) joinAsRegistry() (leave func()) {
 	return c.Close
 }
 
-func TestAnotherRegistrysTopicIsOnlyReadUntilItIsAdopted(t *testing.T) {
+func TestTopicOfAnotherRegistryIsReadOnlyUntilAdopted(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 3)
 	s.wantError("POST", private.RegistryTopicPath, "", state.CodeNoRoute, "Topic _schemas does not exist")
@@ -321,12 +321,12 @@ func (s *testCluster) tombstones(last string) (n int) {
 // compacted log.
 //
 // A broker that has missed a tombstone of `_schemas` reads it anew.
-func TestCompactionChangesNoAnswer(t *testing.T) {
+func TestCompactionChangesNoResponse(t *testing.T) {
 	testkit.SlowParallel(t)
 	compactHistory(startCluster(t, 3, rig.Set("log.cleaner.backoff.ms=20")), 1, func() {})
 }
 
-func TestCompactionAndRestartChangeNoAnswer(t *testing.T) {
+func TestCompactionAndRestartChangeNoResponse(t *testing.T) {
 	t.Parallel()
 	s := startCluster(t, 1, rig.Set("log.cleaner.backoff.ms=20"), rig.OnDisk(t.TempDir()))
 	compactHistory(s, 2, s.Brokers[0].Restart)
@@ -386,7 +386,7 @@ func compactHistory(s *testCluster, seed uint64, afterwards func()) {
 	}
 }
 
-func TestAFullRegistryRefusesNewSchemasUntilSomeAreDeleted(t *testing.T) {
+func TestFullRegistryRejectsNewSchemasUntilSomeAreDeleted(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 1, rig.Set("karst.memory.limit=128MiB"))
 	large := func(size int) string { return `{"type":"string","doc":"` + strings.Repeat("x", size) + `"}` }

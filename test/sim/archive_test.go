@@ -25,9 +25,9 @@ func requireOccurred(t *testing.T, counts map[string]int64) {
 	}
 }
 
-// TestArchiveWins: a leader that lacks archived records gets them before it serves, and what its
+// TestLeaderRestoresArchivedRecordsBeforeServing: a leader that lacks archived records gets them before it serves, and what its
 // predecessor was still uploading is refused.
-func TestArchiveWins(t *testing.T) {
+func TestLeaderRestoresArchivedRecordsBeforeServing(t *testing.T) {
 	sum := scenario(t, 72, func(seed uint64) Options {
 		o := archiveOptions(seed, UncleanElection, UncleanElection, StoreSlow)
 		o.Topics[0].Partitions, o.Store.RetentionBytes, o.Producers, o.Consumers = 1, -1, 3, 0
@@ -37,9 +37,9 @@ func TestArchiveWins(t *testing.T) {
 	requireOccurred(t, map[string]int64{"a repaired leader": sum.Repairs, "a refused commit": sum.Fenced})
 }
 
-// TestArchiveOutlastsDisks: an only replica that returns empty loses nothing that was archived, and
+// TestArchivedRecordsSurviveDiskLoss: an only replica that returns empty loses nothing that was archived, and
 // followers restart at the archive's end, with its producers.
-func TestArchiveOutlastsDisks(t *testing.T) {
+func TestArchivedRecordsSurviveDiskLoss(t *testing.T) {
 	sum := scenario(t, 12, func(seed uint64) Options {
 		o := archiveOptions(seed, WipeDisk, WipeDisk, LongOutage, PowerLoss, StoreOutage)
 		o.Topics = []TopicOptions{{Partitions: 1, Replicas: 1, MinInsync: 1}, {Partitions: 1, Replicas: 3, MinInsync: 2}}
@@ -50,9 +50,9 @@ func TestArchiveOutlastsDisks(t *testing.T) {
 	requireOccurred(t, map[string]int64{"a repaired leader": sum.Repairs, "a restarted follower": sum.Restarts})
 }
 
-// TestStartPassesTheArchive: records are deleted while uploads are under way, and the next leader
+// TestLogStartMayPassTheArchiveEnd: records are deleted while uploads are under way, and the next leader
 // has not heard of that.
-func TestStartPassesTheArchive(t *testing.T) {
+func TestLogStartMayPassTheArchiveEnd(t *testing.T) {
 	scenario(t, 16, func(seed uint64) Options {
 		o := archiveOptions(seed, Trim, LaggingSuccessor, LaggingSuccessor, StoreSlow)
 		o.Topics[0].Partitions, o.FaultEvery = 1, 400*time.Millisecond
@@ -63,8 +63,8 @@ func TestStartPassesTheArchive(t *testing.T) {
 	})
 }
 
-// TestPointsHoldWholeTransactions: also with compaction, new leaders and lost markers.
-func TestPointsHoldWholeTransactions(t *testing.T) {
+// TestBackupsHoldWholeTransactions: also with compaction, new leaders and lost markers.
+func TestBackupsHoldWholeTransactions(t *testing.T) {
 	sum := scenario(t, 24, func(seed uint64) Options {
 		o := archiveOptions(seed, KillLeader, PowerLossAll, RaftElection)
 		o.TxnProducers, o.Producers, o.Consumers, o.FaultEvery = 3, 0, 0, 600*time.Millisecond
@@ -81,9 +81,9 @@ func TestPointsHoldWholeTransactions(t *testing.T) {
 	requireOccurred(t, map[string]int64{"a complete point": sum.Backups})
 }
 
-// TestSweepsKeepWhatIsNeeded: uploads, merges, retention and deleted topics leave garbage, while
+// TestGCKeepsReferencedObjects: uploads, merges, retention and deleted topics leave garbage, while
 // requests land late and controllers change.
-func TestSweepsKeepWhatIsNeeded(t *testing.T) {
+func TestGCKeepsReferencedObjects(t *testing.T) {
 	sum := scenario(t, 12, func(seed uint64) Options {
 		o := archiveOptions(seed, StoreSlow, StoreFlaky, RaftElection, KillRaftLeader, RecreateTopic, Trim)
 		o.FaultEvery = 600 * time.Millisecond

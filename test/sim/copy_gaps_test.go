@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// TestSourceTrimsMarkers: no later marker, and not the end of the copy, decides a transaction whose
+// TestMirrorDoesNotGuessOutcomeOfTrimmedMarker: no later marker, and not the end of the copy, decides a transaction whose
 // own marker was trimmed before it was copied.
-func TestSourceTrimsMarkers(t *testing.T) {
+func TestMirrorDoesNotGuessOutcomeOfTrimmedMarker(t *testing.T) {
 	sum := scenario(t, 10, func(seed uint64) Options {
 		return mirrorOptions(seed, SourceOptions{Transactions: true}, SourceTrim, SourceTrim, Isolate, KillLeader)
 	})
@@ -16,9 +16,9 @@ func TestSourceTrimsMarkers(t *testing.T) {
 	}
 }
 
-// TestSourceCompactsAheadOfItsCopy: while the source keeps its tombstones and markers, the gaps
+// TestMirrorToleratesCompactionGapsInSource: while the source keeps its tombstones and markers, the gaps
 // fail nothing, whatever both cleaners remove during a comparison of the keys.
-func TestSourceCompactsAheadOfItsCopy(t *testing.T) {
+func TestMirrorToleratesCompactionGapsInSource(t *testing.T) {
 	sum := scenario(t, 10, func(seed uint64) Options {
 		o := mirrorOptions(seed, SourceOptions{Transactions: seed%2 == 0}, LongOutage, Isolate, KillLeader)
 		o.Topics[0].Compact, o.DeleteRetention, o.SegmentBytes, o.FetchBytes = true, time.Millisecond, 512, 300

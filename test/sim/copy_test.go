@@ -13,26 +13,26 @@ func mirrorOptions(seed uint64, source SourceOptions, faults ...Fault) Options {
 	return o
 }
 
-// TestCopiesEnd: after a cut-over or a failover no transaction is open, local producers lose
+// TestMirrorEndsCleanlyAfterCutoverOrFailover: after a cut-over or a failover no transaction is open, local producers lose
 // nothing, and a power cut right after the end takes nothing back.
-func TestCopiesEnd(t *testing.T) {
+func TestMirrorEndsCleanlyAfterCutoverOrFailover(t *testing.T) {
 	scenario(t, 20, func(seed uint64) Options {
 		source := SourceOptions{Transactions: true, Failover: seed%2 == 0}
 		return mirrorOptions(seed, source, KillLeader, Isolate, PowerLoss, DelayedSync)
 	})
 }
 
-// TestCopiesAreCutAlike: leaders get the same offsets in other batches, or not at all, and the
+// TestMirrorReplicasMatchDespiteRebatching: leaders get the same offsets in other batches, or not at all, and the
 // replicas still end with the same bytes.
-func TestCopiesAreCutAlike(t *testing.T) {
+func TestMirrorReplicasMatchDespiteRebatching(t *testing.T) {
 	scenario(t, 20, func(seed uint64) Options {
 		return mirrorOptions(seed, SourceOptions{Rebatch: true, FollowStart: seed%2 == 0}, KillLeader, Isolate, SlowLink, SourceTrim)
 	})
 }
 
-// TestSourceLosesRecords: the copy fails and keeps them. After the rewind all replicas follow the
+// TestMirrorRewindsAfterSourceTruncation: the copy fails and keeps them. After the rewind all replicas follow the
 // source again, also those that were away.
-func TestSourceLosesRecords(t *testing.T) {
+func TestMirrorRewindsAfterSourceTruncation(t *testing.T) {
 	sum := scenario(t, 20, func(seed uint64) Options {
 		return mirrorOptions(seed, SourceOptions{Transactions: true}, SourceTruncate, SourceTruncate, LongOutage, KillLeader)
 	})
@@ -41,8 +41,8 @@ func TestSourceLosesRecords(t *testing.T) {
 	}
 }
 
-// TestSourceRemovesTombstones: a copy that has missed tombstones or markers begins anew.
-func TestSourceRemovesTombstones(t *testing.T) {
+// TestMirrorRestartsAfterMissingTombstones: a copy that has missed tombstones or markers begins anew.
+func TestMirrorRestartsAfterMissingTombstones(t *testing.T) {
 	sum := scenario(t, 10, func(seed uint64) Options {
 		o := mirrorOptions(seed, SourceOptions{Transactions: seed%2 == 0}, SourceOutage, LongOutage, KillLeader)
 		o.Topics[0].Compact, o.DeleteRetention, o.SegmentBytes, o.FaultEvery = true, time.Millisecond, 1024, time.Second/2

@@ -7,7 +7,7 @@ import (
 
 // Brokers restart with other defaults for karst.durability, and topics change theirs. A broker that
 // has lost unsynced records must not be elected in place of one that has them.
-func TestMixedDefaultsOfDurability(t *testing.T) {
+func TestMixedDurabilityDefaultsLoseNoSyncedRecord(t *testing.T) {
 	runBiased(t, max(100, *seeds), func(o Options) Options {
 		o = o.WithOnlyFaults(PowerLoss, PowerLoss, Kill, KillLeader, KillAll)
 		o.Topics = []TopicOptions{{Partitions: 3, Replicas: 2, MinInsync: 2}}

@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-var slowPartitions = flag.Int("slow-partitions", 50, "how many partitions TestSlowPartitionsSurvivePowerCuts has")
+var slowPartitions = flag.Int("slow-partitions", 50, "how many partitions TestSlowPartitionsSurvivePowerLoss has")
 
-// TestJournalSurvivesPowerCuts: what only the journal has synced survives, and it brings back
+// TestJournalSurvivesPowerLoss: what only the journal has synced survives, and it brings back
 // nothing that a truncation or compaction has removed.
-func TestJournalSurvivesPowerCuts(t *testing.T) {
+func TestJournalSurvivesPowerLoss(t *testing.T) {
 	sum := scenario(t, 40, func(seed uint64) Options {
 		o := RandomOptions(seed).WithOnlyFaults(PowerLossAll, PowerLoss, KillLeader, Isolate, FailedSync, Reassign)
 		o.Journal, o.Topics[0].Fsync = true, seed%2 == 0
@@ -24,9 +24,9 @@ func TestJournalSurvivesPowerCuts(t *testing.T) {
 	}
 }
 
-// TestSlowPartitionsSurvivePowerCuts: many partitions share the journals of one broker or three,
+// TestSlowPartitionsSurvivePowerLoss: many partitions share the journals of one broker or three,
 // with each durability.
-func TestSlowPartitionsSurvivePowerCuts(t *testing.T) {
+func TestSlowPartitionsSurvivePowerLoss(t *testing.T) {
 	sum := scenario(t, 4, func(seed uint64) Options {
 		o := RandomOptions(seed).WithOnlyFaults(PowerLossAll, PowerLoss)
 		o.Journal, o.AcksAll, o.Producers, o.Consumers, o.ProduceInterval = true, true, 10, 0, 5*time.Millisecond

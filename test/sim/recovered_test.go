@@ -12,9 +12,9 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// TestOldDisksReturnAfterARecovery: the metadata and two of three disks go back in time. In every
+// TestOldDiskRejoinsAfterClusterRecovery: the metadata and two of three disks go back in time. In every
 // second world they take writes so, before they are recovered. The third disk returns later.
-func TestOldDisksReturnAfterARecovery(t *testing.T) {
+func TestOldDiskRejoinsAfterClusterRecovery(t *testing.T) {
 	testkit.Slow(t)
 	for seed := *first; seed < *first+uint64(28**more); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -38,16 +38,16 @@ func powerLossOptions(seed uint64) Options {
 	return o
 }
 
-// TestTransactionsSurvivePowerCuts: a transaction whose marker is lost keeps its outcome, and ends.
-func TestTransactionsSurvivePowerCuts(t *testing.T) {
+// TestTransactionsSurvivePowerLoss: a transaction whose marker is lost keeps its outcome, and ends.
+func TestTransactionsSurvivePowerLoss(t *testing.T) {
 	if sum := scenario(t, 80, powerLossOptions); sum.MarkerRewrites == 0 {
 		t.Error("no marker was lost and written again")
 	}
 }
 
-// TestTransactionsShareEntries: one that begins with the completion of the last is a transaction
+// TestPipelinedTransactionsSurviveFaults: one that begins with the completion of the last is a transaction
 // like any other, also when leaders change and the power fails.
-func TestTransactionsShareEntries(t *testing.T) {
+func TestPipelinedTransactionsSurviveFaults(t *testing.T) {
 	sum := scenario(t, 20, func(seed uint64) Options {
 		o := RandomOptions(seed).WithOnlyFaults(PowerLossAll, KillLeader, Isolate, RaftElection)
 		o.TxnProducers, o.Producers, o.Consumers, o.FaultPeriod = 4, 0, 0, 4*time.Second
@@ -58,8 +58,8 @@ func TestTransactionsShareEntries(t *testing.T) {
 	}
 }
 
-// TestCompactedTransactionsSurvivePowerCuts: compaction removes nothing that a lost marker needs.
-func TestCompactedTransactionsSurvivePowerCuts(t *testing.T) {
+// TestCompactedTransactionsSurvivePowerLoss: compaction removes nothing that a lost marker needs.
+func TestCompactedTransactionsSurvivePowerLoss(t *testing.T) {
 	draw := func(seed uint64) Options {
 		o := powerLossOptions(seed)
 		o.Brokers, o.Topics = 1, []TopicOptions{{Partitions: 3, Replicas: 1, MinInsync: 1, Compact: true}}
@@ -74,8 +74,8 @@ func TestCompactedTransactionsSurvivePowerCuts(t *testing.T) {
 	}
 }
 
-// TestCompactionAheadOfSyncs: the cleaner runs while the markers that it sees are not synced.
-func TestCompactionAheadOfSyncs(t *testing.T) {
+// TestCompactionDoesNotRelyOnUnsyncedMarkers: the cleaner runs while the markers that it sees are not synced.
+func TestCompactionDoesNotRelyOnUnsyncedMarkers(t *testing.T) {
 	scenario(t, 40, func(seed uint64) Options {
 		o := powerLossOptions(seed).WithOnlyFaults(DelayedSync, DelayedSync, PowerLossAll)
 		o.Brokers, o.Topics = 1, []TopicOptions{{Partitions: 1, Replicas: 1, MinInsync: 1, Compact: true}}
@@ -84,8 +84,8 @@ func TestCompactionAheadOfSyncs(t *testing.T) {
 	})
 }
 
-// TestFollowersLoseMarkers: a decision is kept until the followers have synced its marker too.
-func TestFollowersLoseMarkers(t *testing.T) {
+// TestTxnOutcomeIsKeptUntilFollowersSyncMarker: a decision is kept until the followers have synced its marker too.
+func TestTxnOutcomeIsKeptUntilFollowersSyncMarker(t *testing.T) {
 	scenario(t, 20, func(seed uint64) Options {
 		o := RandomOptions(seed).WithOnlyFaults(OnlyLeaderSyncs)
 		o.TxnProducers, o.Producers, o.Consumers, o.FaultEvery = 3, 0, 0, 2*time.Second
@@ -93,8 +93,8 @@ func TestFollowersLoseMarkers(t *testing.T) {
 	})
 }
 
-// TestMovesKeepWhatWasSynced: a new replica has old records and markers on its disk before it counts.
-func TestMovesKeepWhatWasSynced(t *testing.T) {
+// TestReassignmentKeepsSyncedRecords: a new replica has old records and markers on its disk before it counts.
+func TestReassignmentKeepsSyncedRecords(t *testing.T) {
 	scenario(t, 20, func(seed uint64) Options {
 		o := RandomOptions(seed).WithOnlyFaults(Reassign, Reassign, PowerLossAll, DelayedSync)
 		o.TxnProducers, o.Producers, o.Consumers = 2, 0, 0
@@ -113,9 +113,9 @@ func longOutageOptions(seed uint64, faults ...Fault) Options {
 	return o
 }
 
-// TestAbsentReplicas: a replica that has missed tombstones or markers ends with the same table,
+// TestReplicaThatMissedTombstonesConverges: a replica that has missed tombstones or markers ends with the same table,
 // also if it copies slowly and the leader changes meanwhile.
-func TestAbsentReplicas(t *testing.T) {
+func TestReplicaThatMissedTombstonesConverges(t *testing.T) {
 	sum := scenario(t, 30, func(seed uint64) Options {
 		o := longOutageOptions(seed, LongOutage, LongOutage, KillLeader)
 		o.FetchBytes, o.FaultEvery = 256, 500*time.Millisecond
@@ -126,9 +126,9 @@ func TestAbsentReplicas(t *testing.T) {
 	}
 }
 
-// TestAbsenceOutlastsLeaders: what a log has lost to compaction is known after a start, and to its
+// TestMissedTombstonesAreDetectedAcrossLeaderChanges: what a log has lost to compaction is known after a start, and to its
 // copies. In every third world nothing expires, and only the leader epochs show a stale tail.
-func TestAbsenceOutlastsLeaders(t *testing.T) {
+func TestMissedTombstonesAreDetectedAcrossLeaderChanges(t *testing.T) {
 	scenario(t, 30, func(seed uint64) Options {
 		o := longOutageOptions(seed, StaleTailReturns)
 		o.FaultPeriod, o.FaultEvery = 5500*time.Millisecond, time.Second
@@ -139,8 +139,8 @@ func TestAbsenceOutlastsLeaders(t *testing.T) {
 	})
 }
 
-// TestCompactedFollowersTruncate: a follower gets back what it had dropped for records that are lost.
-func TestCompactedFollowersTruncate(t *testing.T) {
+// TestCompactedFollowerRecoversAfterTruncation: a follower gets back what it had dropped for records that are lost.
+func TestCompactedFollowerRecoversAfterTruncation(t *testing.T) {
 	scenario(t, 10, func(seed uint64) Options {
 		o := longOutageOptions(seed, OnlyFollowersSync)
 		o.FaultPeriod, o.FaultEvery, o.DeleteRetention = 4*time.Second, 1500*time.Millisecond, 24*time.Hour
@@ -148,9 +148,9 @@ func TestCompactedFollowersTruncate(t *testing.T) {
 	})
 }
 
-// TestHandovers: a planned leader change loses no record with acks=1, and writes continue after a
+// TestHandoverLosesNoRecordWithAcks1: a planned leader change loses no record with acks=1, and writes continue after a
 // crash of the leader, the successor or the proposing broker.
-func TestHandovers(t *testing.T) {
+func TestHandoverLosesNoRecordWithAcks1(t *testing.T) {
 	for _, f := range []Fault{PlannedLeaderChange, KillOldLeader, KillSuccessor, KillProposer} {
 		t.Run(string(f), func(t *testing.T) {
 			sum := scenario(t, 8, func(seed uint64) Options {

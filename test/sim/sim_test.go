@@ -174,9 +174,9 @@ func runBiased(t *testing.T, n int, change func(Options) Options) {
 	}
 }
 
-// TestLeadersDieWhileTheInSyncSetChanges: members of a set that is proposed or committed count for the high watermark
+// TestLeaderCrashDuringISRChangeLosesNoRecord: members of a set that is proposed or committed count for the high watermark
 // although the leader has not heard of it yet.
-func TestLeadersDieWhileTheInSyncSetChanges(t *testing.T) {
+func TestLeaderCrashDuringISRChangeLosesNoRecord(t *testing.T) {
 	runBiased(t, 40, func(o Options) Options {
 		o = o.WithOnlyFaults(FalseFencing)
 		o.FailOnISRExpansion, o.RaftLag, o.MaxLag = true, 500*time.Millisecond, 300*time.Millisecond
@@ -184,8 +184,8 @@ func TestLeadersDieWhileTheInSyncSetChanges(t *testing.T) {
 	})
 }
 
-// TestLostDisks: a broker with an empty disk is not taken for what it was before.
-func TestLostDisks(t *testing.T) {
+// TestBrokerWithEmptyDiskIsNotTrusted: a broker with an empty disk is not taken for what it was before.
+func TestBrokerWithEmptyDiskIsNotTrusted(t *testing.T) {
 	runBiased(t, 200, func(o Options) Options {
 		o = o.WithOnlyFaults(WipeDisk)
 		o.FailOnISRExpansion, o.FaultEvery, o.MaxLag, o.ProduceInterval = true, time.Second, 5*time.Second, time.Second // mostly idle
@@ -193,8 +193,8 @@ func TestLostDisks(t *testing.T) {
 	})
 }
 
-// TestLastReplicaStanding: what only the last of the in-sync set has is not committed.
-func TestLastReplicaStanding(t *testing.T) {
+// TestLastReplicaStandingCommitsNothingAlone: what only the last of the in-sync set has is not committed.
+func TestLastReplicaStandingCommitsNothingAlone(t *testing.T) {
 	runBiased(t, 40, func(o Options) Options {
 		o = o.WithOnlyFaults(LastReplicaFails)
 		o.Brokers, o.FaultPeriod, o.FaultEvery = 5, 8*time.Second, 3*time.Second // a majority of the quorum stays
@@ -202,8 +202,8 @@ func TestLastReplicaStanding(t *testing.T) {
 	})
 }
 
-// TestSyncedRecordsSurvivePowerCuts: with karst.durability=fsync nothing acknowledged is lost, whoever loses power.
-func TestSyncedRecordsSurvivePowerCuts(t *testing.T) {
+// TestSyncedRecordsSurvivePowerLoss: with karst.durability=fsync nothing acknowledged is lost, whoever loses power.
+func TestSyncedRecordsSurvivePowerLoss(t *testing.T) {
 	runBiased(t, 40, func(o Options) Options {
 		o = o.WithOnlyFaults(PowerLossAll, PowerLoss, PowerLoss, Isolate)
 		o.Topics = []TopicOptions{{2, 3, 2, true, false}, {1, 1, 1, true, false}}
@@ -211,13 +211,13 @@ func TestSyncedRecordsSurvivePowerCuts(t *testing.T) {
 	})
 }
 
-// TestDeletedRecords: the log start moves on all replicas, and never past what is committed.
-func TestDeletedRecords(t *testing.T) {
+// TestDeleteRecordsAdvancesLogStartOnAllReplicas: the log start moves on all replicas, and never past what is committed.
+func TestDeleteRecordsAdvancesLogStartOnAllReplicas(t *testing.T) {
 	runBiased(t, 40, func(o Options) Options { return o.WithOnlyFaults(Trim, Trim, Kill, Isolate, WipeDisk, PowerLoss) })
 }
 
-// TestDamagedReplica: one damaged replica of three and kill -9 of all lose nothing, in whichever order brokers return.
-func TestDamagedReplica(t *testing.T) {
+// TestCorruptReplicaLosesNoRecord: one damaged replica of three and kill -9 of all lose nothing, in whichever order brokers return.
+func TestCorruptReplicaLosesNoRecord(t *testing.T) {
 	runBiased(t, max(60, *seeds), func(o Options) Options {
 		o = o.WithOnlyFaults(CorruptReplica)
 		o.Brokers = 3 + 2*int(o.Seed%2) // of five, a quorum fences the sound replicas before they return
@@ -225,8 +225,8 @@ func TestDamagedReplica(t *testing.T) {
 	})
 }
 
-// TestFailedSyncs: what a failed sync left in the page cache is not acknowledged after a restart.
-func TestFailedSyncs(t *testing.T) {
+// TestFailedSyncIsNotAcknowledgedAfterRestart: what a failed sync left in the page cache is not acknowledged after a restart.
+func TestFailedSyncIsNotAcknowledgedAfterRestart(t *testing.T) {
 	runBiased(t, 40, func(o Options) Options {
 		o = o.WithOnlyFaults(FailedSync, FailedSync, PowerLossAll)
 		o.Topics = []TopicOptions{{2, 3, 2, true, false}, {1, 1, 1, true, false}}
@@ -234,10 +234,10 @@ func TestFailedSyncs(t *testing.T) {
 	})
 }
 
-// TestDeafLeaders: a leader that was replaced without knowing sends no consumer back.
+// TestStaleLeaderRewindsNoConsumer: a leader that was replaced without knowing sends no consumer back.
 //
 // An unconfirmed leader or coordinator never makes a client rewind.
-func TestDeafLeaders(t *testing.T) {
+func TestStaleLeaderRewindsNoConsumer(t *testing.T) {
 	runBiased(t, 20, func(o Options) Options {
 		o = o.WithOnlyFaults(DropInbound)
 		o.FaultPeriod, o.FaultEvery = 10*time.Second, 4*time.Second
@@ -245,8 +245,8 @@ func TestDeafLeaders(t *testing.T) {
 	})
 }
 
-// TestDeafLeadersWithASmallInSyncSet: replicas outside a leader's ISR may form an ISR elsewhere.
-func TestDeafLeadersWithASmallInSyncSet(t *testing.T) {
+// TestStaleLeaderWithSmallISRRewindsNoConsumer: replicas outside a leader's ISR may form an ISR elsewhere.
+func TestStaleLeaderWithSmallISRRewindsNoConsumer(t *testing.T) {
 	runBiased(t, 10, func(o Options) Options {
 		o = o.WithOnlyFaults(StaleLeader)
 		o.FaultPeriod, o.FaultEvery, o.MaxLag = 10*time.Second, 4*time.Second, 300*time.Millisecond
@@ -255,14 +255,14 @@ func TestDeafLeadersWithASmallInSyncSet(t *testing.T) {
 	})
 }
 
-// TestDisksThatComeBackWorse: no replica deletes a committed record, and no known loss goes untold.
-func TestDisksThatComeBackWorse(t *testing.T) {
+// TestDiskLossIsNeverSilent: no replica deletes a committed record, and no known loss goes untold.
+func TestDiskLossIsNeverSilent(t *testing.T) {
 	runBiased(t, 150**more, func(o Options) Options { return o.WithDiskLoss() })
 }
 
-// TestEmptiedReplicas: a replica that has deleted records on its own word is filled again, also if
+// TestEmptiedReplicaIsRebuilt: a replica that has deleted records on its own word is filled again, also if
 // it leads.
-func TestEmptiedReplicas(t *testing.T) {
+func TestEmptiedReplicaIsRebuilt(t *testing.T) {
 	runBiased(t, 10**more, func(o Options) Options {
 		o = o.WithOnlyFaults(EmptiedReplica)
 		o.Consumers, o.AcksAll, o.RaftLag, o.MaxLag = 0, true, 0, 5*time.Second
@@ -270,5 +270,7 @@ func TestEmptiedReplicas(t *testing.T) {
 	})
 }
 
-// TestOddBroker: one broker's defaults or clock neither delete a record early, nor keep it for ever.
-func TestOddBroker(t *testing.T) { runBiased(t, 20**more, Options.WithMisconfiguredBroker) }
+// TestMisconfiguredBrokerDoesNotAffectRetention: one broker's defaults or clock neither delete a record early, nor keep it for ever.
+func TestMisconfiguredBrokerDoesNotAffectRetention(t *testing.T) {
+	runBiased(t, 20**more, Options.WithMisconfiguredBroker)
+}

@@ -72,7 +72,7 @@ func watchDisagreements(w *World, seen map[disagreement]bool) {
 
 // With intact disks, every leader has all committed records. With failing disks, every committed
 // record is served, or its loss is reported.
-func TestMixedDefaultsOfMinISR(t *testing.T) {
+func TestMixedMinISRDefaultsLoseNoRecordSilently(t *testing.T) {
 	testkit.Slow(t)
 	for name, draw := range map[string]func(uint64) Options{
 		"intact disks": func(seed uint64) Options {

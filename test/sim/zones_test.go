@@ -23,7 +23,7 @@ const (
 // connections in one direction. That makes 216 patterns, and the controller has each place in each.
 //
 // Writes resume under partial cuts, and leaders then stay.
-func TestZonesEveryPatternOfCutsAmongThree(t *testing.T) {
+func TestZonesWritesResumeAfterEveryLinkFailurePattern(t *testing.T) {
 	for pattern := range 6 * 6 * 6 {
 		if testing.Short() && pattern%13 != 4 {
 			continue
@@ -45,7 +45,7 @@ func TestZonesEveryPatternOfCutsAmongThree(t *testing.T) {
 
 // Alone in the ISR, the leader could not be replaced, and no coordinator could end a transaction in
 // its partition.
-func TestZonesUnreachableLeaderDropsNoFollowerBeforeItIsJudged(t *testing.T) {
+func TestZonesUnreachableLeaderDoesNotShrinkISRBeforeDetection(t *testing.T) {
 	for i := range 6 {
 		victim, lag := 1+i%3, []time.Duration{time.Second, 3 * time.Second}[i/3]
 		z := newZonesWithLag(t, *first, "abc", lag, TopicOptions{Partitions: 3, Replicas: 3, MinInsync: 1})
@@ -67,7 +67,7 @@ func (z *zones) breakLink(a, b, kind int) {
 	z.net.closed[link{a, b}], z.net.closed[link{b, a}] = kind == 4, kind == 5
 }
 
-func TestZonesSeededCutsAmongUpToNine(t *testing.T) {
+func TestZonesWritesResumeAfterRandomLinkFailures(t *testing.T) {
 	testkit.Slow(t)
 	for seed := *first; seed < *first+uint64(*seeds/5); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -117,7 +117,7 @@ func (z *zones) unreachableFromController(p part) bool {
 }
 
 // The first five brokers found the quorum. Each absence is long enough for voters to be replaced.
-func TestZonesAreLostOneAfterTheOther(t *testing.T) {
+func TestZonesSuccessiveOutagesAreTolerated(t *testing.T) {
 	testkit.Slow(t)
 	for i, racks := range []string{"abc", "aaabbbccc", "aaaabc"} {
 		for _, killed := range []bool{true, false} {
@@ -146,7 +146,7 @@ func TestZonesAreLostOneAfterTheOther(t *testing.T) {
 	}
 }
 
-func TestZonesSlowBrokerIsNamedAvoidedAndTakenBack(t *testing.T) {
+func TestZonesSlowBrokerIsDetectedAvoidedAndReinstated(t *testing.T) {
 	testkit.Slow(t)
 	for _, racks := range []string{"abc", "aaabbbccc"} {
 		for _, cause := range []impair.Cause{impair.SlowDisk, impair.PacketLoss} {
@@ -182,7 +182,7 @@ func (z *zones) slowDown(cause impair.Cause, which func(*node) bool) {
 }
 
 // The slow broker has left the ISRs, and must come back at once when another one fails.
-func TestZonesSlowBrokerStandsInForACutOne(t *testing.T) {
+func TestZonesSlowBrokerRejoinsISRWhenAnotherFails(t *testing.T) {
 	z := newZones(t, *first, "abc")
 	z.nodes[0].slowSync = 200 * time.Millisecond
 	z.wait(30 * time.Second)
@@ -196,7 +196,7 @@ func TestZonesSlowBrokerStandsInForACutOne(t *testing.T) {
 	z.requireStable(restTime)
 }
 
-func TestZonesDistanceAndCommonSlownessAreNoFaults(t *testing.T) {
+func TestZonesDistanceAndUniformSlownessImpairNoBroker(t *testing.T) {
 	testkit.Slow(t)
 	all := func(*node) bool { return true }
 	for name, burden := range map[string]func(*zones){

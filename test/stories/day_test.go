@@ -35,7 +35,7 @@ type step struct {
 }
 
 // With default delays, each incident gets one beginning and one true end, and ordinary work gets none.
-func TestDay(t *testing.T) {
+func TestDayOfIncidentsSendsExpectedAlerts(t *testing.T) {
 	rig.RunInBubble(t, func(t *testing.T) {
 		d := &workday{ca: certstest.NewCA("ca")}
 		d.keyStore = certstest.File(t, d.certificate(30*day))

@@ -54,7 +54,7 @@ var brokerFaults = []brokerFault{
 }
 
 // Five accidents, one after the other, cost no record, and stop no client for long.
-func TestFaults(t *testing.T) {
+func TestFaultsLoseNoRecord(t *testing.T) {
 	eachSeed(t, *faults, func(t *testing.T, rng *rand.Rand) {
 		s := startScenario(t, 3, rig.Set("offsets.topic.num.partitions=3")) // 50 would be most of a restart's work
 		s.create("orders", 3)
@@ -87,7 +87,7 @@ func TestFaults(t *testing.T) {
 
 // The quorum is down, and the last broker gets more records than its disk holds. Retention by size
 // must make room for them.
-func TestRetentionOutlastsTheQuorum(t *testing.T) {
+func TestRetentionRunsWithoutAQuorum(t *testing.T) {
 	const diskBytes, recordBytes = 100 << 20, 256 << 10
 	for _, n := range []int{2, 3} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
@@ -121,7 +121,7 @@ func (s *scenario) reassignTo(topic string, broker int32) {
 }
 
 // With the default delays, the webhook gets an outage of the controller, and its end.
-func TestDeadBrokerIsTold(t *testing.T) {
+func TestDeadBrokerIsReportedToTheWebhook(t *testing.T) {
 	rig.RunInBubble(t, func(t *testing.T) {
 		s := startScenario(t, 3)
 		await := func(event string) {

@@ -45,7 +45,7 @@ type month struct {
 
 // In a month without any accident, every reader that keeps up gets every record, nothing deleted
 // returns, what has expired goes, no client is refused for long, and the chat stays quiet.
-func TestMonth(t *testing.T) {
+func TestMonthOfNormalOperationLosesNoRecord(t *testing.T) {
 	eachSeed(t, *months, func(t *testing.T, rng *rand.Rand) {
 		m := &month{scenario: startScenario(t, 3, shortCleanupIntervals, nearlyFullDisk), rng: rng}
 		m.retentionModel = &retentionModel{scenario: m.scenario, topics: map[string][]*check.Retention{}}

@@ -31,7 +31,7 @@ var fullDisk = brokerFault{"has a full disk", func(_ *scenario, b *rig.Broker) f
 
 // A compacted, transactional topic is deleted and restored three times, with one accident after each
 // deletion and another one during each restore.
-func TestUndelete(t *testing.T) {
+func TestUndeleteSurvivesFaults(t *testing.T) {
 	eachSeed(t, max(1, *faults/4), func(t *testing.T, rng *rand.Rand) {
 		s := startScenario(t, 3, rig.Set("offsets.topic.num.partitions=3", "log.cleaner.backoff.ms=500"))
 		s.create(undeleteTopic, undeletePartitions, "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0")

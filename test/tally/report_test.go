@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestReportShowsWhatNeedsAttentionAndCounts(t *testing.T) {
+func TestReportPrintsFailuresSkipsAndTotals(t *testing.T) {
 	var events bytes.Buffer
 	for _, e := range []event{
 		{"build-output", "", "", "b.go:1: undefined\n"},

@@ -28,7 +28,7 @@ const lookupInterval = 150 * time.Millisecond
 
 // client sends one request at a time. It has no timeout to sit out: while it waits for an answer,
 // it asks the brokers in turn who is in charge, and turns to that one at once. So its stalls are
-// the cluster's. Those of a library are mostly its own timeouts, which TestClients measures.
+// the cluster's. Those of a library are mostly its own timeouts, which TestClientsStallDuringZoneFaults measures.
 type client struct {
 	calls, lookups connections
 	turn, late     int

@@ -89,8 +89,8 @@ func (k kafka) kill(id int) {
 func (kafka) peerPorts() []int                  { return []int{9093, 9095} }
 func (kafka) syncSetting() (name, value string) { return "flush.messages", "1" }
 
-// TestKafka has one cluster for all cases, because Kafka takes long to start and to warm up.
-func TestKafka(t *testing.T) {
+// TestKafkaZoneFaultBaseline has one cluster for all cases, because Kafka takes long to start and to warm up.
+func TestKafkaZoneFaultBaseline(t *testing.T) {
 	needsJars(t)
 	s := startKafka(t)
 	for _, c := range cases {

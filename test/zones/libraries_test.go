@@ -37,8 +37,8 @@ func java(t *testing.T) *exec.Cmd {
 	return jvm.Command(t, "KAFKA_JARS", quickJIT, "testdata/Writer.java")
 }
 
-// TestClients measures the producers of libraries beside the load, whose stall is the cluster's.
-func TestClients(t *testing.T) {
+// TestClientsStallDuringZoneFaults measures the producers of libraries beside the load, whose stall is the cluster's.
+func TestClientsStallDuringZoneFaults(t *testing.T) {
 	needsJars(t)
 	for _, c := range []struct {
 		name, column string

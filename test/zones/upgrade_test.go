@@ -12,9 +12,9 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// TestUpgradeOfNineBrokers upgrades under load, loses a zone and a link, goes back, and does the
+// TestUpgradeOfNineBrokersToleratesZoneFaults upgrades under load, loses a zone and a link, goes back, and does the
 // first two again.
-func TestUpgradeOfNineBrokers(t *testing.T) {
+func TestUpgradeOfNineBrokersToleratesZoneFaults(t *testing.T) {
 	t.Parallel()
 	released := proc.PreviousRelease(t)
 	s := startKarst(t, layout{size: 9, binary: released})

@@ -106,7 +106,7 @@ func (c testCase) run(s *zonedCluster, column, side string) {
 	})
 }
 
-func TestKarst(t *testing.T) {
+func TestKarstToleratesZoneFaults(t *testing.T) {
 	for _, c := range cases {
 		for _, set := range sets {
 			if c.nineOnly && set.size < 9 {
@@ -125,8 +125,8 @@ func TestKarst(t *testing.T) {
 	}
 }
 
-// TestOverload takes the whole machine, so it runs alone.
-func TestOverload(t *testing.T) {
+// TestOverloadImpairsNoBroker takes the whole machine, so it runs alone.
+func TestOverloadImpairsNoBroker(t *testing.T) {
 	for _, set := range sets {
 		t.Run(set.name, func(t *testing.T) {
 			s := startKarst(t, set.layout)

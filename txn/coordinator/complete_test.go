@@ -16,9 +16,9 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// TestMarkersAreSentUntilEveryPartitionHasItsOwn: not again to those that answered, to the leader of the moment of the
+// TestMarkersAreRetriedUntilEveryPartitionHasOne: not again to those that answered, to the leader of the moment of the
 // others, and to no topic that is gone.
-func TestMarkersAreSentUntilEveryPartitionHasItsOwn(t *testing.T) {
+func TestMarkersAreRetriedUntilEveryPartitionHasOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
 		at := append(l.topic("t", 2, 3), l.topic("gone", 3)...)
@@ -71,9 +71,9 @@ func TestMarkersAreSentUntilEveryPartitionHasItsOwn(t *testing.T) {
 	})
 }
 
-// TestMarkersOfOneTransactionAreNotThoseOfTheNext: a coordinator is deposed and leads again while a broker lets it wait for
+// TestMarkerResponsesDoNotCountForTheNextTransaction: a coordinator is deposed and leads again while a broker lets it wait for
 // its answer; meanwhile the transaction was completed, and the next one of the same producer decided.
-func TestMarkersOfOneTransactionAreNotThoseOfTheNext(t *testing.T) {
+func TestMarkerResponsesDoNotCountForTheNextTransaction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
 		at := l.topic("t", 2, 3, 2)
@@ -113,8 +113,8 @@ func TestMarkersOfOneTransactionAreNotThoseOfTheNext(t *testing.T) {
 	})
 }
 
-// TestPartitionThatKnowsANewerCoordinatorStopsTheOldOne.
-func TestPartitionThatKnowsANewerCoordinatorStopsTheOldOne(t *testing.T) {
+// TestNewerCoordinatorEpochFencesTheOldCoordinator.
+func TestNewerCoordinatorEpochFencesTheOldCoordinator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
 		_, old := l.join(1, nil)
@@ -144,8 +144,8 @@ func TestPartitionThatKnowsANewerCoordinatorStopsTheOldOne(t *testing.T) {
 	})
 }
 
-// TestWorkOnMarkersIsBounded: what does not fit is not lost, and none is worked on twice at a time.
-func TestWorkOnMarkersIsBounded(t *testing.T) {
+// TestConcurrentCompletionsAreBounded: what does not fit is not lost, and none is worked on twice at a time.
+func TestConcurrentCompletionsAreBounded(t *testing.T) {
 	testkit.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
@@ -203,9 +203,9 @@ func TestWorkOnMarkersIsBounded(t *testing.T) {
 	})
 }
 
-// TestOverdueTransactionsAreAbortedTogether, in one proposal, by the time since this coordinator saw them first: a step of
+// TestTimedOutTransactionsAreAbortedInOneProposal, in one proposal, by the time since this coordinator saw them first: a step of
 // the wall clock aborts none, and one who comes back to the job gives everybody a full term.
-func TestOverdueTransactionsAreAbortedTogether(t *testing.T) {
+func TestTimedOutTransactionsAreAbortedInOneProposal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
 		at := l.topic("t", 2)
@@ -239,9 +239,9 @@ func TestOverdueTransactionsAreAbortedTogether(t *testing.T) {
 	})
 }
 
-// TestUnusedIDsAreForgottenInPortions, all in one round, by the wall clock, and none that is in use
+// TestUnusedIDsExpireInBatches, all in one round, by the wall clock, and none that is in use
 // or whose markers may not be synced.
-func TestUnusedIDsAreForgottenInPortions(t *testing.T) {
+func TestUnusedIDsExpireInBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
 		at := l.topic("t", 2)
@@ -278,8 +278,8 @@ func TestUnusedIDsAreForgottenInPortions(t *testing.T) {
 	})
 }
 
-// TestMarkersForARevisionThatIsNotKnownYet wait until it is, a little, and for an old one nothing is written.
-func TestMarkersForARevisionThatIsNotKnownYet(t *testing.T) {
+// TestMarkerRequestWaitsForAnUnknownRevision wait until it is, a little, and for an old one nothing is written.
+func TestMarkerRequestWaitsForAnUnknownRevision(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
 		c, _ := l.join(1, nil)
@@ -319,9 +319,9 @@ func TestMarkersForARevisionThatIsNotKnownYet(t *testing.T) {
 	})
 }
 
-// TestStuckTransactionsHoldUpNoOther: 300 wait for a broker that is silent, or for a partition that
+// TestStuckTransactionsDoNotBlockOthers: 300 wait for a broker that is silent, or for a partition that
 // has no leader.
-func TestStuckTransactionsHoldUpNoOther(t *testing.T) {
+func TestStuckTransactionsDoNotBlockOthers(t *testing.T) {
 	for _, offline := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			l := newFakeMetadataLog(t)
@@ -377,7 +377,7 @@ func TestStuckTransactionsHoldUpNoOther(t *testing.T) {
 	}
 }
 
-func TestMarkersTurnToANewLeaderAtOnce(t *testing.T) {
+func TestMarkersAreSentToANewLeaderImmediately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
 		topic := metadata.CreateTopic{ID: newID(t), Name: "moves", Partitions: [][]metadata.BrokerID{{3, 2}}}

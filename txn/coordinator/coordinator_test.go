@@ -29,8 +29,8 @@ func (c *Coordinator) commit(id string, p txn.Producer) (txn.Producer, error) {
 	return c.End(context.Background(), id, txn.EndRequest{Producer: p, Commit: true, BumpEpoch: true})
 }
 
-// TestOnlyTheLeaderOfTheLogCoordinates, while what the leaders of partitions ask is answered on every broker.
-func TestOnlyTheLeaderOfTheLogCoordinates(t *testing.T) {
+// TestOnlyTheMetadataLeaderIsTheCoordinator, while what the leaders of partitions ask is answered on every broker.
+func TestOnlyTheMetadataLeaderIsTheCoordinator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
 		at := l.topic("t", 2)
@@ -62,8 +62,8 @@ func TestOnlyTheLeaderOfTheLogCoordinates(t *testing.T) {
 	})
 }
 
-// TestNewLeaderKnowsEverythingBeforeItAnswers: once in a term it waits for the log.
-func TestNewLeaderKnowsEverythingBeforeItAnswers(t *testing.T) {
+// TestNewCoordinatorWaitsForABarrierBeforeResponding: once in a term it waits for the log.
+func TestNewCoordinatorWaitsForABarrierBeforeResponding(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
 		c, s := l.join(1, func(o *Options) { o.AbortInterval = time.Hour })
@@ -90,10 +90,10 @@ func TestNewLeaderKnowsEverythingBeforeItAnswers(t *testing.T) {
 	})
 }
 
-// TestRefusalIsNeverFromAnOldImage: clients give up on most refusals, so one is certain before it is told.
+// TestErrorsAreNeverBasedOnStaleMetadata: clients give up on most refusals, so one is certain before it is told.
 //
 // Fatal errors are never based on stale metadata; a decision that loses a race is retried.
-func TestRefusalIsNeverFromAnOldImage(t *testing.T) {
+func TestErrorsAreNeverBasedOnStaleMetadata(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
 		at := l.topic("t", 2)
@@ -166,8 +166,8 @@ func TestLeadershipLostDuringACommit(t *testing.T) {
 	})
 }
 
-// TestOvertakenDecisionsAreMadeAgain, but not for ever.
-func TestOvertakenDecisionsAreMadeAgain(t *testing.T) {
+// TestConflictingProposalsAreRetried, but not for ever.
+func TestConflictingProposalsAreRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
 		c, s := l.join(1, nil)
@@ -199,9 +199,9 @@ func TestOvertakenDecisionsAreMadeAgain(t *testing.T) {
 	})
 }
 
-// TestFullLogTellsProducersToComeAgain: they wait on their side and ask the same coordinator. What was turned away has
+// TestFullMetadataQueueReturnsARetriableError: they wait on their side and ask the same coordinator. What was turned away has
 // changed nothing, and succeeds once there is room.
-func TestFullLogTellsProducersToComeAgain(t *testing.T) {
+func TestFullMetadataQueueReturnsARetriableError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
 		at := l.topic("t", 2)
@@ -246,8 +246,8 @@ func TestFullLogTellsProducersToComeAgain(t *testing.T) {
 	})
 }
 
-// TestCallWaitsForTheTransactionBefore, but not for long: the client comes again.
-func TestCallWaitsForTheTransactionBefore(t *testing.T) {
+// TestRequestWaitsForThePreviousTransaction, but not for long: the client comes again.
+func TestRequestWaitsForThePreviousTransaction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
 		at := l.topic("t", 2)
@@ -282,7 +282,7 @@ func TestCallWaitsForTheTransactionBefore(t *testing.T) {
 	})
 }
 
-func TestStaleCoordinatorDoesNotDescribeFromMemory(t *testing.T) {
+func TestDeposedCoordinatorDoesNotDescribeStaleState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
 		at := l.topic("t", 2)

@@ -19,7 +19,7 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-func TestIdleProducersGiveWay(t *testing.T) {
+func TestIdleProducersAreEvicted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, failures := newFakeMetadataLog(t), failing.NewTracker()
 		_, s := l.join(1, func(o *Options) { o.IdleBytes, o.Failures = 80*producer.BytesPerProducer, failures })
@@ -49,7 +49,7 @@ func TestIdleProducersGiveWay(t *testing.T) {
 	})
 }
 
-func TestNewIDAtTheLimitIsRetriedAndKnownOnesWork(t *testing.T) {
+func TestIDLimitRejectsOnlyNewIDsWithARetriableError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, s := newFakeMetadataLog(t).join(1, nil)
 		s.lead(1)
@@ -71,7 +71,7 @@ func (q slowQuorum) ProposeEach(ctx context.Context, cs []metadata.Command) []er
 	return q.Quorum.ProposeEach(ctx, cs)
 }
 
-func TestManyClientsDoNotOutrunTheDropping(t *testing.T) {
+func TestManyClientsCannotOutpaceEviction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const clients, capacity = 300, 2000
 		c, s := newFakeMetadataLog(t).join(1, func(o *Options) { o.IdleBytes, o.Quorum = capacity*580, slowQuorum{o.Quorum} })
@@ -99,7 +99,7 @@ func (q failingEvictionQuorum) ProposeEach(ctx context.Context, cs []metadata.Co
 	return q.Quorum.ProposeEach(ctx, cs)
 }
 
-func TestFailedDroppingMakesNoRoomForNewIDs(t *testing.T) {
+func TestFailedEvictionAdmitsNoNewIDs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const capacity = 200
 		var fails atomic.Bool

@@ -15,7 +15,7 @@ func (l *fakeMetadataLog) setDurability(r metadata.Resource, durability string) 
 	l.must(metadata.SetConfigs{Resource: r, Set: map[string]string{"karst.durability": durability}})
 }
 
-func TestOnlyCommitsOfMixedDurabilityAskForASync(t *testing.T) {
+func TestOnlyCommitsWithMixedDurabilityRequestASync(t *testing.T) {
 	type settings map[metadata.Resource]string
 	topicA := metadata.Resource{Type: metadata.ResourceTopic, Name: "a"}
 	brokers := metadata.Resource{Type: metadata.ResourceBroker}
@@ -54,7 +54,7 @@ func TestOnlyCommitsOfMixedDurabilityAskForASync(t *testing.T) {
 	}
 }
 
-func TestCommitIsNotDecidedWithoutItsSync(t *testing.T) {
+func TestCommitIsNotPreparedUntilItsSyncSucceeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
 		l.open(1, slices.Concat(l.topic("a", 2), l.topic("b", 3)))

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-func TestForgottenTransactionWaitsForAbsentLeadersOnlyAWhile(t *testing.T) {
+func TestOutcomeRecoveryTimesOutOnUnreachableLeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
 		c, s := l.join(2, nil)

@@ -14,11 +14,11 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// TestRepeatedMarkerEndsNoLaterTransaction: a marker comes once more when the next transaction of the producer has begun,
+// TestDuplicateMarkerDoesNotEndALaterTransaction: a marker comes once more when the next transaction of the producer has begun,
 // which the partitions of the broker do not know yet.
 //
 // A late write cannot enter another transaction or cause a hanging one.
-func TestRepeatedMarkerEndsNoLaterTransaction(t *testing.T) {
+func TestDuplicateMarkerDoesNotEndALaterTransaction(t *testing.T) {
 	for _, begin := range []struct {
 		name string
 		with func(*Coordinator, txn.Producer, []metadata.TxnPartition) error
@@ -170,7 +170,7 @@ func requireMarkersWritten(t *testing.T, c *Coordinator, m MarkerRequest) {
 	}
 }
 
-func TestEarlyMarksExpireWhileTheImageKeepsChanging(t *testing.T) {
+func TestParkedMarkerRequestsExpireWhileTheImageKeepsChanging(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
 		c, _ := l.join(2, nil)
@@ -192,7 +192,7 @@ func TestEarlyMarksExpireWhileTheImageKeepsChanging(t *testing.T) {
 
 // A follower does not fetch. The answer holds up the coordinator's connection, so it comes soon, and
 // at once for a retry, which does not repeat the marker.
-func TestUncommittedMarkerIsAnsweredSoonAndWrittenOnce(t *testing.T) {
+func TestUncommittedMarkerGetsAQuickResponseAndIsWrittenOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
 		c, _ := l.join(2, nil)
@@ -236,7 +236,7 @@ func TestOnlyACoordinatorOfThisClusterFencesMarkers(t *testing.T) {
 
 // A commit has lost its marker. The next transaction of the same epoch aborts, with a record in the
 // partition or without, before the background round has come to it.
-func TestLostMarkerComesBeforeTheNextTransaction(t *testing.T) {
+func TestLostMarkerIsRewrittenBeforeTheNextTransaction(t *testing.T) {
 	for _, writes := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			l := newFakeMetadataLog(t)

@@ -172,7 +172,7 @@ func (r *fixture) wantLost(s private.BackupStatus, offsets string) {
 	}
 }
 
-func TestAnyReplicaMendsAndTheRestIsNamed(t *testing.T) {
+func TestAnyReplicaRepairsAndRemainingLossesAreReported(t *testing.T) {
 	withFixture(t, func(r *fixture) {
 		r.upload(1)
 		first := r.backUp()
@@ -202,7 +202,7 @@ func TestAnyReplicaMendsAndTheRestIsNamed(t *testing.T) {
 	})
 }
 
-func TestReportedDamageOutlastsTheController(t *testing.T) {
+func TestReportedCorruptionSurvivesControllerChange(t *testing.T) {
 	withFixture(t, func(r *fixture) {
 		r.upload(20 * sampleObjects)
 		name := r.backUp()
@@ -235,7 +235,7 @@ func TestReportedDamageOutlastsTheController(t *testing.T) {
 	})
 }
 
-func TestAuditOfAnIntactStoreIsCheap(t *testing.T) {
+func TestCheckOfIntactStoreMakesFewRequests(t *testing.T) {
 	withFixture(t, func(r *fixture) {
 		r.upload(20 * sampleObjects)
 		r.backUp()
@@ -250,7 +250,7 @@ func TestAuditOfAnIntactStoreIsCheap(t *testing.T) {
 	})
 }
 
-func TestCatalogThatIsLostWithAPieceGetsAStandIn(t *testing.T) {
+func TestCatalogLostWithADataObjectIsRebuiltWithPlaceholder(t *testing.T) {
 	withFixture(t, func(r *fixture) {
 		r.upload(3)
 		r.store.SetRaw(archive.CatalogKey(id, r.pointer().Catalog), nil)
@@ -270,7 +270,7 @@ func TestCatalogThatIsLostWithAPieceGetsAStandIn(t *testing.T) {
 	})
 }
 
-func TestOwnerIsWrittenAgainOnlyIfTheStoreIsProvablyOurs(t *testing.T) {
+func TestOwnerObjectIsRewrittenOnlyIfOwnershipIsVerified(t *testing.T) {
 	later := archive.CatalogKey(id, metadata.ObjectName{Generation: 2})
 	for name, c := range map[string]struct {
 		change   func(*fixture)
@@ -301,7 +301,7 @@ func TestOwnerIsWrittenAgainOnlyIfTheStoreIsProvablyOurs(t *testing.T) {
 	}
 }
 
-func TestKeyThatIsGoneIsNamedAsTheCause(t *testing.T) {
+func TestMissingEncryptionKeyIsReportedAsTheCause(t *testing.T) {
 	withFixture(t, func(r *fixture) {
 		r.upload(2)
 		r.backUp()

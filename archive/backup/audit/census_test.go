@@ -29,7 +29,7 @@ func (s *keyReads) KeyOf(ctx context.Context, name string) (string, error) {
 	return s.Store.KeyOf(ctx, name)
 }
 
-func TestCensusFollowsTheObjectsThatExist(t *testing.T) {
+func TestKeyCensusTracksExistingObjects(t *testing.T) {
 	withFixture(t, func(r *fixture) {
 		ctx, store := r.t.Context(), &keyReads{Store: r.store}
 		put := func(secret string, n int) (key, last string) {

@@ -107,7 +107,7 @@ func TestHistoryFindsABackupAmongAHundredThousandWithFewRequests(t *testing.T) {
 }
 
 // Generation 2 rolls back to the second 1,500, and 4 claims the store back from 3.
-func TestHistoryJumpsOverAbandonedBackups(t *testing.T) {
+func TestHistorySkipsAbandonedBackups(t *testing.T) {
 	for _, busy := range []int{0, 7} {
 		s := newManyBackups(100_000, func(i int, ms int64) metadata.ObjectName {
 			return stamped(1+i/40_000, busy*(i%40_000), archive.NewBackupName(metadata.Empty(), ms, 0).Random)
@@ -134,7 +134,7 @@ func TestHistoryJumpsOverAbandonedBackups(t *testing.T) {
 	}
 }
 
-func TestNewestOfAnIdleEarlierReleaseIsFoundByItsTime(t *testing.T) {
+func TestNewestLegacyBackupOfIdleClusterIsFoundByTime(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	s := newManyBackups(300, func(i int, _ int64) metadata.ObjectName { return stamped(1, min(i, 100), random.Uint64()) })
 	l, err := NewestComplete(t.Context(), s)
@@ -143,7 +143,7 @@ func TestNewestOfAnIdleEarlierReleaseIsFoundByItsTime(t *testing.T) {
 	}
 }
 
-func TestListInPagesHasEachBackupOnce(t *testing.T) {
+func TestPagedListReturnsEachBackupOnce(t *testing.T) {
 	s := newManyBackups(1100, func(i int, _ int64) metadata.ObjectName { return stamped(1, i, 0) })
 	listed := int64(0)
 	for q := (private.ListBackupsRequest{Paged: true}); listed == 0 || q.Next != ""; {

@@ -124,7 +124,7 @@ func (r *fixture) verify(deep bool) (sum private.VerifyBackupResponse, steps int
 	return sum, steps
 }
 
-func TestVerifyNamesWhatIsMissingOrDamaged(t *testing.T) {
+func TestVerifyReportsMissingAndCorruptObjects(t *testing.T) {
 	for _, c := range []struct {
 		name       string
 		corruption func(r *fixture, obj, catalog string) (key string)
@@ -171,7 +171,7 @@ func TestVerifyReadsEverythingOnceInManySteps(t *testing.T) {
 	})
 }
 
-func TestVerifyGivesNoVerdictWithoutTheStore(t *testing.T) {
+func TestVerifyFailsWhileStoreIsUnavailable(t *testing.T) {
 	r := newFixture(t, 1, nil)
 	obj := r.upload(0)
 	r.backUp(false)
@@ -186,7 +186,7 @@ func TestVerifyGivesNoVerdictWithoutTheStore(t *testing.T) {
 	}
 }
 
-func TestDamagedNewestPointIsListedAndNotPassedOver(t *testing.T) {
+func TestCorruptNewestBackupIsListedAndNotSkipped(t *testing.T) {
 	r := newFixture(t, 1, nil)
 	if _, err := Verify(t.Context(), r.store, private.VerifyBackupRequest{}); !errors.As(err, new(*archive.NotFoundError)) {
 		t.Errorf("an empty store gave %v", err)
@@ -237,7 +237,7 @@ func (s steppedStore) Delete(ctx context.Context, names ...string) error {
 
 // Seize makes up to five requests. Each bit of order says which of two clusters makes the next
 // request.
-func TestOfTwoClustersAtMostOneGetsThePrefixInAnyOrder(t *testing.T) {
+func TestAtMostOneOfTwoClustersBecomesOwnerInAnyInterleaving(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for order := range 1 << 9 {
 			store, clusters := objectstest.NewMemory(), []uuid.UUID{ours, theirs}
@@ -271,7 +271,7 @@ func TestOfTwoClustersAtMostOneGetsThePrefixInAnyOrder(t *testing.T) {
 	})
 }
 
-func TestOwnerThatMayStillLandKeepsOthersOut(t *testing.T) {
+func TestUnconfirmedOwnerWriteBlocksOtherClusters(t *testing.T) {
 	store := objectstest.NewMemory()
 	store.SetFaults(func(q objectstest.Request) (f objectstest.Fault) {
 		if q.Op == objects.Put && q.Name == archive.OwnerKey {
@@ -288,7 +288,7 @@ func TestOwnerThatMayStillLandKeepsOthersOut(t *testing.T) {
 	}
 }
 
-func TestUsedPrefixIsNotClaimedByItself(t *testing.T) {
+func TestNonEmptyPrefixIsNotClaimedAutomatically(t *testing.T) {
 	r := newFixture(t, 1, nil)
 	r.must(ClaimEmpty(t.Context(), r.store, ours)) // as after a crash before the claim's commit
 	r.upload(0)
@@ -308,7 +308,7 @@ func TestUsedPrefixIsNotClaimedByItself(t *testing.T) {
 	}
 }
 
-func TestClaimAdoptsTheWholeCatalogThatEndsHighest(t *testing.T) {
+func TestClaimAdoptsIntactCatalogWithHighestEndOffset(t *testing.T) {
 	r := newFixture(t, 2, nil)
 	r.upload(0)
 	r.upload(1)
@@ -333,7 +333,7 @@ func TestClaimAdoptsTheWholeCatalogThatEndsHighest(t *testing.T) {
 	}
 }
 
-func TestClaimNamesATopicWhoseTieringMayBeForgotten(t *testing.T) {
+func TestClaimReportsTopicWhoseTieringMayHaveBeenRolledBack(t *testing.T) {
 	for _, tiered := range []bool{false, true} {
 		r := newFixture(t, 1, map[string]string{"remote.storage.enable": fmt.Sprint(tiered)})
 		old := r.im
@@ -347,7 +347,7 @@ func TestClaimNamesATopicWhoseTieringMayBeForgotten(t *testing.T) {
 	}
 }
 
-func TestClaimOfAnEmptyStoreGivesUpNoTieredRecords(t *testing.T) {
+func TestClaimOfEmptyStoreDiscardsNoTieredRecords(t *testing.T) {
 	for _, tiered := range []bool{false, true} {
 		r := newFixture(t, 1, map[string]string{"remote.storage.enable": fmt.Sprint(tiered)})
 		r.upload(0)
@@ -386,7 +386,7 @@ func TestNewClusterWithTheOldIDDoesNotClaimTheBackups(t *testing.T) {
 }
 
 // The metadata keeps only the last restore, so it need not show that a take-over was cancelled.
-func TestClusterThatEndedNoTakeOverDoesNotClaimTheBackups(t *testing.T) {
+func TestClusterWithUnfinishedTakeoverDoesNotClaimTheBackups(t *testing.T) {
 	for _, c := range []struct {
 		cluster uuid.UUID
 		seized  bool
@@ -418,7 +418,7 @@ func TestRecoveredClusterClaimsItsStoreWithoutAnyOfItsTopics(t *testing.T) {
 	}
 }
 
-func TestVerifyNoticesThatAnOldKeyIsGone(t *testing.T) {
+func TestVerifyDetectsMissingOldEncryptionKey(t *testing.T) {
 	r := newFixture(t, 1, nil)
 	obj := r.upload(0)
 	for range 9 {
@@ -435,7 +435,7 @@ func TestVerifyNoticesThatAnOldKeyIsGone(t *testing.T) {
 	}
 }
 
-func TestPointThatIsSweptDuringItsCheckIsNotCalledDamaged(t *testing.T) {
+func TestBackupDeletedDuringVerifyIsNotReportedCorrupt(t *testing.T) {
 	r := newFixture(t, 1, nil)
 	obj := r.upload(0)
 	backup := archive.BackupKey(r.backUp(false).Name)
@@ -451,7 +451,7 @@ func TestPointThatIsSweptDuringItsCheckIsNotCalledDamaged(t *testing.T) {
 	}
 }
 
-func TestOwnerTakesItsStoreBackWithoutTheOtherClustersRecords(t *testing.T) {
+func TestOwnerReclaimsStoreWithoutTheOtherClustersRecords(t *testing.T) {
 	r := newFixture(t, 1, map[string]string{"remote.storage.enable": "true"})
 	obj := r.upload(0)
 	own, before := r.pointer(0).Catalog, r.im
@@ -481,7 +481,7 @@ func TestOwnerTakesItsStoreBackWithoutTheOtherClustersRecords(t *testing.T) {
 	}
 }
 
-func TestDeepCheckReadsNoPieceOfTheBackupBeforeAgain(t *testing.T) {
+func TestDeepVerifySkipsDataObjectsReadForPreviousBackup(t *testing.T) {
 	r := newFixture(t, 1, nil)
 	r.batches = 1000
 	r.upload(0)
@@ -503,7 +503,7 @@ func TestDeepCheckReadsNoPieceOfTheBackupBeforeAgain(t *testing.T) {
 	}
 }
 
-func TestQuickCheckReadsAPieceThatWasFoundDamaged(t *testing.T) {
+func TestQuickVerifyReadsDataObjectMarkedCorrupt(t *testing.T) {
 	r := newFixture(t, 1, nil)
 	r.batches = 1000
 	obj := r.upload(0)

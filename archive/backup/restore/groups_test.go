@@ -33,7 +33,7 @@ func (r *testCluster) backUpGroup() (records, offsets *oldPartition) {
 	return records, offsets
 }
 
-func TestGroupsGetTheOffsetsThatTheyHadCommitted(t *testing.T) {
+func TestCommittedGroupOffsetsAreRestored(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
 		p, offsets := old.topic("t", 1)[0], old.topic(metadata.OffsetsTopic, 1)[0]
@@ -82,7 +82,7 @@ func TestGroupsGetTheOffsetsThatTheyHadCommitted(t *testing.T) {
 	})
 }
 
-func TestFinishedJobsThatRunAgainAreCounted(t *testing.T) {
+func TestRedeliveredShareGroupRecordsAreCounted(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
 		p := old.topic("t", 1)[0]
@@ -106,7 +106,7 @@ func TestFinishedJobsThatRunAgainAreCounted(t *testing.T) {
 	})
 }
 
-func TestTopicStaysClosedUntilTheCoordinatorHasAnswered(t *testing.T) {
+func TestTopicStaysClosedUntilCoordinatorResponds(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		r.backUpGroup()
 		var resp atomic.Pointer[wire.PbGroupCopied]
@@ -125,7 +125,7 @@ func TestTopicStaysClosedUntilTheCoordinatorHasAnswered(t *testing.T) {
 	})
 }
 
-func TestLostOffsetsAreLeftOutOnlyWithPartial(t *testing.T) {
+func TestLostGroupOffsetsAreSkippedOnlyWithPartial(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		records, offsets := r.backUpGroup()
 		r.store.SetRaw(offsets.dataObjects[0], nil)
@@ -142,7 +142,7 @@ func TestLostOffsetsAreLeftOutOnlyWithPartial(t *testing.T) {
 	})
 }
 
-func TestMissingSettingsOfGroupsAreNamed(t *testing.T) {
+func TestMissingGroupSettingsAreReported(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
 		old.topic("t", 1)[0].write(6)

@@ -128,7 +128,7 @@ func (r *testCluster) keysWith(part string) []string {
 	return slices.DeleteFunc(r.store.Names(), func(key string) bool { return !strings.Contains(key, part) })
 }
 
-func TestRebuiltCatalogHasExactlyThePiecesOfItsLine(t *testing.T) {
+func TestRebuiltCatalogHasExactlyTheDataObjectsOfItsLineage(t *testing.T) {
 	for seed := range uint64(16) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			withTestCluster(t, func(_ *testing.T, r *testCluster) {
@@ -158,7 +158,7 @@ func TestRebuiltCatalogHasExactlyThePiecesOfItsLine(t *testing.T) {
 	}
 }
 
-func TestTakeOverAfterAClaimGetsTheClaimersRecords(t *testing.T) {
+func TestTakeoverAfterClaimRestoresClaimingClustersRecords(t *testing.T) {
 	for _, setting := range []string{tiered, backedUp} {
 		withTestCluster(t, func(_ *testing.T, r *testCluster) {
 			d := r.newOwnerHistory(false, setting)
@@ -176,7 +176,7 @@ func TestTakeOverAfterAClaimGetsTheClaimersRecords(t *testing.T) {
 	}
 }
 
-func TestLaterPiecesWithoutACatalogAreAdoptedAndStayOnTheLine(t *testing.T) {
+func TestLaterDataObjectsWithoutCatalogAreAdoptedIntoLineage(t *testing.T) {
 	for _, setting := range []string{tiered, backedUp} {
 		withTestCluster(t, func(_ *testing.T, r *testCluster) {
 			d := r.newOwnerHistory(false, setting)
@@ -191,7 +191,7 @@ func TestLaterPiecesWithoutACatalogAreAdoptedAndStayOnTheLine(t *testing.T) {
 	}
 }
 
-func TestFallingLeaderEpochsEndTheRestore(t *testing.T) {
+func TestDecreasingLeaderEpochsFailTheRestore(t *testing.T) {
 	for _, q := range []private.RestoreRequest{topicT, takeAll} {
 		withTestCluster(t, func(t *testing.T, r *testCluster) {
 			d := r.newOwnerHistory(false, backedUp)

@@ -172,7 +172,7 @@ func (r *testCluster) mixedCluster() map[string]*oldPartition {
 	return topics
 }
 
-func TestRestoreGetsAllThatTheOtherObjectsHold(t *testing.T) {
+func TestPartialRestoreRecoversAllRecordsOfIntactObjects(t *testing.T) {
 	var keys []string
 	withTestCluster(t, func(_ *testing.T, r *testCluster) {
 		r.mixedCluster()
@@ -239,7 +239,7 @@ func (r *testCluster) restoreAndCheck(topics map[string]*oldPartition, key strin
 	}
 }
 
-func TestFailureNamesPartialWhichThenGoesOn(t *testing.T) {
+func TestFailedRestoreSuggestsPartialAndResumesWithIt(t *testing.T) {
 	for name, q := range map[string]private.RestoreRequest{"topic": topicT, "take-over": {TakeOver: true}} {
 		for _, setting := range []string{tiered, backedUp} {
 			t.Run(name+" "+setting, func(t *testing.T) {
@@ -270,7 +270,7 @@ func TestFailureNamesPartialWhichThenGoesOn(t *testing.T) {
 	}
 }
 
-func TestLossIsNamedOnceAfterElections(t *testing.T) {
+func TestLossIsReportedOnceAfterElections(t *testing.T) {
 	for _, move := range []bool{false, true} {
 		withTestCluster(t, func(_ *testing.T, r *testCluster) {
 			p, hold := r.backUpTopic(), make(chan struct{})
@@ -287,7 +287,7 @@ func TestLossIsNamedOnceAfterElections(t *testing.T) {
 	}
 }
 
-func TestPartialGoesPastNoObjectThatIsOnlyDenied(t *testing.T) {
+func TestPartialRestoreDoesNotSkipAccessDeniedObjects(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		p := r.backUpTopic()
 		r.failReads(p.dataObjects[1], objectstest.Fault{Err: objects.ErrDenied})
@@ -298,7 +298,7 @@ func TestPartialGoesPastNoObjectThatIsOnlyDenied(t *testing.T) {
 	})
 }
 
-func TestExactRestoreOfACompactedTopicIsRightOrRefused(t *testing.T) {
+func TestExactRestoreOfCompactedTopicIsCorrectOrRejected(t *testing.T) {
 	for _, compacted := range []bool{false, true} {
 		withTestCluster(t, func(t *testing.T, r *testCluster) {
 			old := r.oldCluster()
@@ -329,7 +329,7 @@ func TestExactRestoreOfACompactedTopicIsRightOrRefused(t *testing.T) {
 	}
 }
 
-func TestSettingsThatTheClusterRanWithStopNoRestore(t *testing.T) {
+func TestConflictingSettingsOfOldClusterDoNotFailRestore(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
 		p := old.topic("kv", 1, compact, "max.compaction.lag.ms=3600000", "segment.ms=never")[0]
@@ -350,7 +350,7 @@ func TestSettingsThatTheClusterRanWithStopNoRestore(t *testing.T) {
 	})
 }
 
-func TestStartThatNobodyWaitsForBeginsNothing(t *testing.T) {
+func TestAbandonedStartRequestBeginsNoRestore(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		r.backUpTopic()
 		r.store.SetFault(objectstest.Fault{Delay: private.Timeout / 2})

@@ -37,7 +37,7 @@ func wantRejection(t *testing.T, err error, part string) {
 	}
 }
 
-func TestTopicComesBackByteForByte(t *testing.T) {
+func TestTopicIsRestoredByteForByte(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
 		partitions := old.topic("t", 3)
@@ -61,7 +61,7 @@ func TestTopicComesBackByteForByte(t *testing.T) {
 	})
 }
 
-func TestDeletedOffsetsAreNeitherServedNorUsedAgain(t *testing.T) {
+func TestDeletedOffsetsAreNeitherServedNorReused(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
 		p := old.topic("t", 1)[0]
@@ -104,7 +104,7 @@ func TestExactRestoreStopsAtTheFirstLaterBatch(t *testing.T) {
 	})
 }
 
-func TestCopyOutlastsAStoreThatIsAway(t *testing.T) {
+func TestIngestSurvivesStoreOutage(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		p := r.backUpTopic()
 		r.failReads(p.dataObjects[1], objectstest.Fault{Err: objectstest.ErrUnavailable})
@@ -140,7 +140,7 @@ func TestDeniedReadFailsTheRestoreUntilItIsResumed(t *testing.T) {
 	})
 }
 
-func TestDamagedObjectNeverGivesWrongRecords(t *testing.T) {
+func TestCorruptObjectNeverYieldsWrongRecords(t *testing.T) {
 	// Each damage gets the object, and the intact piece that follows the damaged one.
 	corruptions := map[string]func(object, other []byte) []byte{
 		"missing":    func(_, _ []byte) []byte { return nil },
@@ -175,7 +175,7 @@ func TestDamagedObjectNeverGivesWrongRecords(t *testing.T) {
 	}
 }
 
-func TestDamagedNewestBackupIsNotSilentlySkipped(t *testing.T) {
+func TestCorruptNewestBackupIsNotSilentlySkipped(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
 		p := old.topic("t", 1)[0]
@@ -193,7 +193,7 @@ func TestDamagedNewestBackupIsNotSilentlySkipped(t *testing.T) {
 	})
 }
 
-func TestCopySurvivesElections(t *testing.T) {
+func TestIngestSurvivesElections(t *testing.T) {
 	for name, elect := range map[string]func(*testCluster){
 		"the same leader in a new epoch": func(r *testCluster) { r.electLeader("t", false) },
 		"a leader with an empty log":     func(r *testCluster) { r.electLeader("t", true) },
@@ -300,7 +300,7 @@ func TestOneRestoreRunsAtATimeAndCanBeCancelled(t *testing.T) {
 	})
 }
 
-func TestTakeOverOwnsTheStoreAndEndsWithAPoint(t *testing.T) {
+func TestTakeoverOwnsTheStoreAndEndsWithABackup(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		p := r.backUpTopic()
 		var writable atomic.Bool
@@ -329,7 +329,7 @@ func TestTakeOverOwnsTheStoreAndEndsWithAPoint(t *testing.T) {
 	})
 }
 
-func TestTakeOverYieldsToAClusterThatWasFaster(t *testing.T) {
+func TestTakeoverFailsIfAnotherClusterTookOverFirst(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		r.backUpTopic()
 		r.store.SetFault(objectstest.Fault{Err: objectstest.ErrUnavailable}, objects.Put)

@@ -28,7 +28,7 @@ func (c *oldCluster) writeHeartbeat() {
 	c.testCluster.store.SetRaw(archive.HeartbeatKey, sign.Encode())
 }
 
-func TestTakeOverLeavesTheStoreToAnOwnerThatRuns(t *testing.T) {
+func TestTakeoverIsRejectedWhileOwnerIsRunning(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.backUpTopic().cluster
 		old.writeHeartbeat()
@@ -58,7 +58,7 @@ func TestTakeOverLeavesTheStoreToAnOwnerThatRuns(t *testing.T) {
 	})
 }
 
-func TestSilenceInALockedBucketProvesNothing(t *testing.T) {
+func TestStaleHeartbeatInLockedBucketIsInconclusive(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		r.backUpTopic().cluster.writeHeartbeat()
 		r.store.SetFault(objectstest.Fault{Err: objects.ErrDenied}, objects.Put)
@@ -68,7 +68,7 @@ func TestSilenceInALockedBucketProvesNothing(t *testing.T) {
 }
 
 // kctl prints the notes of a dry run, and may wait for an answer before it starts the restore.
-func TestNotesOfAPlanAreStillTrueAtTheStart(t *testing.T) {
+func TestDryRunNotesStillHoldWhenRestoreStarts(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
 		p := old.topic("t", 1, tiered, "retention.ms=1000")[0]
@@ -88,7 +88,7 @@ func TestNotesOfAPlanAreStillTrueAtTheStart(t *testing.T) {
 	})
 }
 
-func TestTakeOverCountsTheWatchIntoTheBackupsAge(t *testing.T) {
+func TestTakeoverAddsHeartbeatWaitToBackupAge(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		r.backUpTopic().cluster.writeHeartbeat()
 		r.start(takeOver)
@@ -98,7 +98,7 @@ func TestTakeOverCountsTheWatchIntoTheBackupsAge(t *testing.T) {
 	})
 }
 
-func TestTakeOverWarnsOfAnOwnerThatGivesNoSigns(t *testing.T) {
+func TestTakeoverWarnsAboutOwnerWithoutHeartbeats(t *testing.T) {
 	for _, downgraded := range []bool{false, true} {
 		withTestCluster(t, func(t *testing.T, r *testCluster) {
 			old := r.oldCluster()
@@ -116,7 +116,7 @@ func TestTakeOverWarnsOfAnOwnerThatGivesNoSigns(t *testing.T) {
 	}
 }
 
-func TestTakeOverAdoptsAllThatWasUploaded(t *testing.T) {
+func TestTakeoverAdoptsAllUploadedRecords(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
 		first, plain := old.topic("first", 1, tiered)[0], old.topic("plain", 1)[0]
@@ -220,7 +220,7 @@ func (p *oldPartition) adoptInNewCluster(generation uint32, pointer metadata.Arc
 	c.testCluster.store.SetRaw(archive.OwnerKey, archive.OwnerOf(c.im).Encode())
 }
 
-func TestSecondTakeOverNeverServesAbandonedRecords(t *testing.T) {
+func TestSecondTakeoverNeverServesAbandonedRecords(t *testing.T) {
 	for _, backup := range []bool{false, true} {
 		for _, q := range []private.RestoreRequest{takeOver, takeAll} {
 			t.Run(fmt.Sprintf("backup=%t partial=%t", backup, q.Partial), func(t *testing.T) {
@@ -266,7 +266,7 @@ func TestSecondTakeOverNeverServesAbandonedRecords(t *testing.T) {
 	}
 }
 
-func TestTakeOverFallsBackToNoEarlierOwnerByItself(t *testing.T) {
+func TestTakeoverDoesNotFallBackToEarlierOwnerAutomatically(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
 		p := old.topic("t", 1, tiered, backedUp)[0]
@@ -288,7 +288,7 @@ func TestTakeOverFallsBackToNoEarlierOwnerByItself(t *testing.T) {
 }
 
 // The metadata has no record of the take-overs, as after the restore of a topic.
-func TestUploadsOfCancelledTakeOversStopNoFurtherOne(t *testing.T) {
+func TestUploadsOfCancelledTakeoversDoNotBlockTheNextOne(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
 		p := old.topic("t", 1, tiered, backedUp)[0]
@@ -312,7 +312,7 @@ func TestUploadsOfCancelledTakeOversStopNoFurtherOne(t *testing.T) {
 	})
 }
 
-func TestTakeOverAdoptsNoUploadsThatARollBackHasAbandoned(t *testing.T) {
+func TestTakeoverAdoptsNoUploadsAbandonedByRollback(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
 		p := old.topic("t", 1, tiered, backedUp)[0]
@@ -328,7 +328,7 @@ func TestTakeOverAdoptsNoUploadsThatARollBackHasAbandoned(t *testing.T) {
 	})
 }
 
-func TestRestoreWarnsIfTheOwnersDescentIsUnknown(t *testing.T) {
+func TestRestoreWarnsIfOwnerLineageIsUnknown(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		p := r.backUpTopic()
 		p.takeOverAt(p.upload())
@@ -336,7 +336,7 @@ func TestRestoreWarnsIfTheOwnersDescentIsUnknown(t *testing.T) {
 	})
 }
 
-func TestStartTakesAFewRequestsHoweverManyBackupsThereAre(t *testing.T) {
+func TestStartTakesFewRequestsRegardlessOfBackupCount(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
 		old.topic("t", 1, tiered, backedUp)[0].write(2)
@@ -363,7 +363,7 @@ func TestStartTakesAFewRequestsHoweverManyBackupsThereAre(t *testing.T) {
 	})
 }
 
-func TestChoiceByTimeFollowsARollBack(t *testing.T) {
+func TestBackupChoiceByTimeFollowsLineageAfterRollback(t *testing.T) {
 	for _, lost := range []string{"nothing", archive.OriginKey(2), archive.OwnerKey, "the first point"} {
 		for _, exact := range []bool{false, true} {
 			withTestCluster(t, func(t *testing.T, r *testCluster) {
@@ -412,7 +412,7 @@ func TestChoiceByTimeFollowsARollBack(t *testing.T) {
 	}
 }
 
-func TestRetentionOfThePointDeletesNoLaterRecordOnArrival(t *testing.T) {
+func TestBackedUpRetentionDoesNotExpireLaterUploadsOnRestore(t *testing.T) {
 	for _, c := range []struct {
 		setting string
 		q       private.RestoreRequest

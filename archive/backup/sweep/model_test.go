@@ -17,7 +17,7 @@ var seeds = flag.Int("seeds", 60, "how many worlds the model runs")
 // which all other events happen at random, even between the sweep's requests. No object that a
 // backup, a restore or the cluster needs may ever be missing. Once the events stop, two sweeps must
 // leave no other object.
-func TestSweepLosesNothingAndLeavesNoGarbage(t *testing.T) {
+func TestGCDeletesNoLiveObjectAndLeavesNoGarbage(t *testing.T) {
 	removed := 0
 	for seed := range *seeds {
 		w := newWorld(t, uint64(seed))

@@ -45,7 +45,7 @@ func (w *world) uploadSome() {
 func (w *world) names() []string { return slices.Sorted(maps.Keys(w.objects)) }
 
 // The sweep deletes nothing if it cannot read a point or confirm the owner.
-func TestSweepKeepsEverythingWhenInDoubt(t *testing.T) {
+func TestGCDeletesNothingIfBackupOrOwnerCannotBeConfirmed(t *testing.T) {
 	for name, c := range map[string]struct {
 		uncertainty func(w *world, second *archive.Backup)
 		wantText    string
@@ -89,7 +89,7 @@ func TestSweepKeepsEverythingWhenInDoubt(t *testing.T) {
 	}
 }
 
-func TestSweepFreesAStoreThatTakesNoPoint(t *testing.T) {
+func TestGCFreesSpaceEvenIfInterimBackupCannotBeWritten(t *testing.T) {
 	w, first, _ := faultFreeWorld(t)
 	w.collector.o.WriteInterim = func(context.Context) error { return errUnavailable }
 	if err := w.collect(); !errors.Is(err, errUnavailable) || len(w.removed) < 2 || w.removed[0] != archive.BackupKey(first.Name) {
@@ -97,7 +97,7 @@ func TestSweepFreesAStoreThatTakesNoPoint(t *testing.T) {
 	}
 }
 
-func TestSweepReadsNoCatalogOfAnIdlePartition(t *testing.T) {
+func TestGCReadsNoCatalogOfAnIdlePartition(t *testing.T) {
 	w, _, _ := faultFreeWorld(t)
 	w.must(w.collect())
 	w.must(w.collect())
@@ -109,7 +109,7 @@ func TestSweepReadsNoCatalogOfAnIdlePartition(t *testing.T) {
 	w.must(w.collect())
 }
 
-func TestSweepReadsTheHeaderOfABackupOnce(t *testing.T) {
+func TestGCReadsEachBackupHeaderOnce(t *testing.T) {
 	w, _, _ := faultFreeWorld(t)
 	var between []string
 	for range 5 {
@@ -126,7 +126,7 @@ func TestSweepReadsTheHeaderOfABackupOnce(t *testing.T) {
 	w.must(w.collect())
 }
 
-func TestSweepWritesNothingToAnUnusedStore(t *testing.T) {
+func TestGCWritesNothingToAnUnusedStore(t *testing.T) {
 	w := newWorld(t, 1)
 	w.faults = false
 	before := w.names()
@@ -138,7 +138,7 @@ func TestSweepWritesNothingToAnUnusedStore(t *testing.T) {
 
 // The last interim point of a generation may be the only record of topics that the next generation
 // lacks.
-func TestLastInterimPointOfAGenerationLasts(t *testing.T) {
+func TestLastInterimBackupOfAGenerationIsKept(t *testing.T) {
 	w := newWorld(t, 1)
 	w.faults = false
 	last := w.newBackup()
@@ -178,7 +178,7 @@ func TestDelete(t *testing.T) {
 	}
 }
 
-func TestPointWhosePUTHasFailedStaysWhole(t *testing.T) {
+func TestGCKeepsObjectsOfBackupWhosePUTFailed(t *testing.T) {
 	w, _, _ := faultFreeWorld(t)
 	late := w.newBackup()
 	w.collector.RecordUnconfirmed(late)
@@ -192,7 +192,7 @@ func TestPointWhosePUTHasFailedStaysWhole(t *testing.T) {
 
 // The leaders report their offsets to a deposed controller after its successor has written a
 // backup.
-func TestLaterPointWithOlderPointersStaysWhole(t *testing.T) {
+func TestGCKeepsObjectsOfLaterBackupWithOlderPointers(t *testing.T) {
 	w := newWorld(t, 1)
 	w.faults = false
 	earlier := w.newBackup()

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-func TestAdviceKeepsTheClustersKey(t *testing.T) {
+func TestKeyErrorAdvisesKeepingTheExistingKey(t *testing.T) {
 	_, err := Open(config.Store{URL: "file:///store", Key: t.TempDir() + "/missing"}, objects.Options{})
 	if !strings.Contains(fmt.Sprint(err), "use the cluster's existing key") {
 		t.Errorf("a missing file: %v", err)

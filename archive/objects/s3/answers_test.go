@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-func TestASuccessCountsOnlyIfItIsTheStoresAnswer(t *testing.T) {
+func TestSuccessStatusRequiresAValidS3Response(t *testing.T) {
 	const (
 		failure = `<?xml version="1.0"?>` + "\n<Error><Code>InternalError</Code></Error>"
 		page    = "<html><body>Log in</body></html>"
@@ -64,7 +64,7 @@ func TestASuccessCountsOnlyIfItIsTheStoresAnswer(t *testing.T) {
 
 // If the endpoint's host name contains the bucket, the server treats the bucket in the path as the
 // name of an object.
-func TestListingThatFindsNoObjectBlamesTheEndpoint(t *testing.T) {
+func TestNoSuchKeyOnListingReportsWrongEndpoint(t *testing.T) {
 	s := (&recorder{resp: func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusNotFound)
 		_, _ = io.WriteString(w, "<Error><Code>NoSuchKey</Code></Error>")
@@ -76,7 +76,7 @@ func TestListingThatFindsNoObjectBlamesTheEndpoint(t *testing.T) {
 }
 
 // No request of this test leaves the process: the recorder stands in for both services.
-func TestValidCredentialsOutliveAFailedRenewal(t *testing.T) {
+func TestValidCredentialsAreKeptAfterAFailedRefresh(t *testing.T) {
 	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://127.0.0.1:1/role")
 	for _, status := range []int{http.StatusInternalServerError, http.StatusOK} {
 		synctest.Test(t, func(t *testing.T) {

@@ -38,7 +38,7 @@ func (c cloud) asGoogle(t *testing.T) *objects.Client {
 	return objects.New(bucket, objects.Options{})
 }
 
-func TestSingleDeletionsNameEachStoredObjectOnce(t *testing.T) {
+func TestUnbatchedDeleteSendsOneRequestPerStoredObject(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var deleted atomic.Int32
 		s := cloud(func(r *http.Request) (int, string) {
@@ -64,7 +64,7 @@ func TestSingleDeletionsNameEachStoredObjectOnce(t *testing.T) {
 	})
 }
 
-func TestThrottlingIsWaitedOutUntilTheTimeout(t *testing.T) {
+func TestThrottledRequestIsRetriedUntilTheTimeout(t *testing.T) {
 	for code, status := range map[string]int{"SlowDown": 503, "ServiceUnavailable": 503, "TooManyRequests": 429} {
 		synctest.Test(t, func(t *testing.T) {
 			until := time.Now().Add(35 * time.Second)

@@ -60,7 +60,7 @@ func TestBucketKeepsTheContract(t *testing.T) {
 	}
 }
 
-func TestEachRequestOutlastsAThrottleALostAnswerAndAHang(t *testing.T) {
+func TestRequestsAreRetriedAfterThrottlingLostResponseAndHang(t *testing.T) {
 	for _, fault := range []objectstest.Fault{{Err: s3test.ErrThrottled}, {LoseResponse: true}, {Hold: make(chan struct{})}} {
 		t.Run("", func(t *testing.T) {
 			t.Parallel()
@@ -135,7 +135,7 @@ func TestAnUploadIsOnePlainRequestWithItsChecksum(t *testing.T) {
 	}
 }
 
-func TestAnswersOfAServerAreExplained(t *testing.T) {
+func TestServerErrorsAreTranslated(t *testing.T) {
 	rejection := func(code, more string) string { return "<Error><Code>" + code + "</Code>" + more + "</Error>" }
 	for _, c := range []struct {
 		status     int
@@ -165,7 +165,7 @@ func TestAnswersOfAServerAreExplained(t *testing.T) {
 	}
 }
 
-func TestAWebPageIsNoEmptyBucketAndARefusedKeyIsNotDeleted(t *testing.T) {
+func TestHTMLListingAndRejectedDeleteAreErrors(t *testing.T) {
 	body := "<html><body>welcome</body></html>"
 	rec := &recorder{resp: func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, body) }}
 	s := rec.client(t, withKeys)
@@ -178,7 +178,7 @@ func TestAWebPageIsNoEmptyBucketAndARefusedKeyIsNotDeleted(t *testing.T) {
 	}
 }
 
-func TestAPrivateAuthorityMustBeNamed(t *testing.T) {
+func TestPrivateCAMustBeConfigured(t *testing.T) {
 	server := httptest.NewUnstartedServer(s3test.Start(t))
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)
 	server.StartTLS()
@@ -226,7 +226,7 @@ func write(t *testing.T, text string) string {
 }
 
 // No request of this test leaves the process: the recorder stands in for every service.
-func TestCredentialsComeFromWhereTheSettingAllows(t *testing.T) {
+func TestCredentialsComeOnlyFromConfiguredSources(t *testing.T) {
 	const ofRole = `"AccessKeyId":"ROLE","SecretAccessKey":"s","Token":"t","Expiration":"2999-01-01T00:00:00Z"`
 	resp := func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.Host, "sts.") {

@@ -46,7 +46,7 @@ func scattered(r *fixture, random *rand.Rand) *part {
 }
 
 // Every reader makes progress, even with a cache smaller than one block.
-func TestReadersGetEveryBatchOnceWhateverTheCacheHolds(t *testing.T) {
+func TestReadersGetEveryBatchOnceWithAnyCacheSize(t *testing.T) {
 	for _, cacheBytes := range []int64{1, 64 << 10, 128 << 20} {
 		for seed := range uint64(4) {
 			t.Run(fmt.Sprintf("%d bytes, seed %d", cacheBytes, seed), func(t *testing.T) {
@@ -74,7 +74,7 @@ func TestReadersGetEveryBatchOnceWhateverTheCacheHolds(t *testing.T) {
 	}
 }
 
-func TestAReadKeepsToItsLimits(t *testing.T) {
+func TestReadRespectsItsLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFixture(t, 64<<20).part(0, 0).fill(1, 100, 4<<10)
 		size := len(p.batches[0])
@@ -100,7 +100,7 @@ func TestAReadKeepsToItsLimits(t *testing.T) {
 	})
 }
 
-func TestOnlySmallReadsPassWhileUnreadResponsesFillTheirPool(t *testing.T) {
+func TestOnlySmallReadsAreServedWhileResponseMemoryIsFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFixture(t, 64<<20).part(0, 0).fill(1, 100, 4<<10).fill(1, 1, 100<<10)
 		unread := p.budget.Clients.Responses.Force(int(p.budget.Clients.Responses.Size()))
@@ -116,7 +116,7 @@ func TestOnlySmallReadsPassWhileUnreadResponsesFillTheirPool(t *testing.T) {
 }
 
 // Redpanda's issue 7193, at a sixteenth of the size: 500 readers, and room for 24 blocks.
-func TestACrowdOfReadersDoesNotThrashTheCache(t *testing.T) {
+func TestManyReadersDoNotThrashTheCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const cacheBytes = 2 << 20
 		r := newFixture(t, cacheBytes)
@@ -143,7 +143,7 @@ func TestACrowdOfReadersDoesNotThrashTheCache(t *testing.T) {
 	})
 }
 
-func TestReadersThatLeaveHoldTheCacheForTenSecondsAtMost(t *testing.T) {
+func TestDepartedReadersPinTheCacheForAtMostTenSeconds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, 1)
 		gone, next := r.part(0, 0).fill(1, 2, 10), r.part(1, 0).fill(1, 1, 10)
@@ -206,7 +206,7 @@ func TestReadAheadHidesTheStoresLatency(t *testing.T) {
 	}
 }
 
-func TestTheRateLimitHoldsLoadsBack(t *testing.T) {
+func TestRateLimitThrottlesLoads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFixture(t, 1<<20).part(0, 10<<10).fill(20, 10, 1<<10)
 		p.SetRate(p.bytes() / 20)
@@ -246,7 +246,7 @@ func TestAnAbortFarAheadIsFoundWithFewRequests(t *testing.T) {
 	})
 }
 
-func TestAnAbortMarkerThatLeavesTheLogIsFoundInTheArchive(t *testing.T) {
+func TestAbortMarkerDeletedLocallyIsFoundInTheArchive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFixture(t, 1<<20).part(0, 0).fill(1, 2, 10)
 		p.commit(1) // a transaction is open
@@ -266,7 +266,7 @@ func TestAnAbortMarkerThatLeavesTheLogIsFoundInTheArchive(t *testing.T) {
 	})
 }
 
-func TestAMissingPieceIsLookedForInTheCurrentCatalog(t *testing.T) {
+func TestMissingDataObjectIsLookedUpInTheCurrentCatalog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFixture(t, 1<<20).part(0, 0).fill(3, 2, 10)
 		_, err := p.await(p.request(0, 1))
@@ -281,7 +281,7 @@ func TestAMissingPieceIsLookedForInTheCurrentCatalog(t *testing.T) {
 	})
 }
 
-func TestALogThatWasCopiedAnewIsNotServedFromTheCache(t *testing.T) {
+func TestReplacedLogIsNotServedFromStaleCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, 1<<20)
 		old := r.part(0, 0).fill(2, 2, 10)
@@ -292,7 +292,7 @@ func TestALogThatWasCopiedAnewIsNotServedFromTheCache(t *testing.T) {
 	})
 }
 
-func TestAFailedReadIsAnErrorOnceASecondAndNeverASkip(t *testing.T) {
+func TestFailedReadReturnsAnErrorOncePerSecondAndSkipsNothing(t *testing.T) {
 	flip := func(key func(*part) string, at int) func(*part) {
 		return func(p *part) {
 			object := p.faults.Raw(key(p))
@@ -345,7 +345,7 @@ func TestAFailedReadIsAnErrorOnceASecondAndNeverASkip(t *testing.T) {
 	}
 }
 
-func TestEachWaitingReaderLearnsOfALostObject(t *testing.T) {
+func TestEachWaitingReaderGetsLostObjectError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFixture(t, 1<<20).part(0, 0).fill(3, 2, 10)
 		q := p.request(2, 1<<20)
@@ -368,7 +368,7 @@ func TestEachWaitingReaderLearnsOfALostObject(t *testing.T) {
 	})
 }
 
-func TestLogOfAFailedReadHasTheTopicsIDAsText(t *testing.T) {
+func TestFailedReadLogsTopicIDAsText(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFixture(t, 1<<20).part(0, 0).fill(3, 2, 10)
 		var log strings.Builder
@@ -382,7 +382,7 @@ func TestLogOfAFailedReadHasTheTopicsIDAsText(t *testing.T) {
 	})
 }
 
-func TestSearchesByTimeAgreeWithTheRecords(t *testing.T) {
+func TestTimestampSearchesMatchTheRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		random := rand.New(rand.NewPCG(1, 2))
 		p := scattered(newFixture(t, 32<<10), random)
@@ -412,7 +412,7 @@ func TestSearchesByTimeAgreeWithTheRecords(t *testing.T) {
 	})
 }
 
-func TestOnlyASearchThatNeedsTheStoreFailsWithoutIt(t *testing.T) {
+func TestOnlySearchesThatNeedTheStoreFailDuringAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFixture(t, 1<<20).part(0, 0).fill(2, 5, 10)
 		p.faults.SetFault(objectstest.Fault{Err: objectstest.ErrUnavailable})
@@ -446,7 +446,7 @@ func BenchmarkOneReader(b *testing.B) {
 	}
 }
 
-func TestOnlyACatalogSinceThePointersCommitIsNewer(t *testing.T) {
+func TestNewerFindsOnlyCatalogsWrittenSincePointerCommit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, 1<<20)
 		p, other := r.part(1, 1024).fill(1, 1, 10), r.part(10, 1024)

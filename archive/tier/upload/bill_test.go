@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-func TestSmallUploadsKeepTheirPause(t *testing.T) {
+func TestSmallUploadsRespectMinInterval(t *testing.T) {
 	const pause, rounds = time.Minute, 5
 	for name, c := range map[string]struct {
 		settings []string
@@ -47,7 +47,7 @@ func TestSmallUploadsKeepTheirPause(t *testing.T) {
 	}
 }
 
-func TestFullPiecesDoNotWaitAndSpanSmallSegments(t *testing.T) {
+func TestFullDataObjectsUploadImmediatelyAndSpanSmallSegments(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.restart(func() { r.minInterval = time.Minute })
 		r.create(1, tiered, "segment.ms=1")
@@ -67,7 +67,7 @@ func TestFullPiecesDoNotWaitAndSpanSmallSegments(t *testing.T) {
 	})
 }
 
-func TestCutEndsAlthoughTheStartKeepsRising(t *testing.T) {
+func TestBackupUploadFinishesWhileLogStartKeepsRising(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, backedUp)
 		defer r.Pause()()

@@ -18,7 +18,7 @@ func (p *part) uploadForBackup(end int64) error {
 	return p.UploadTo(p.t.Context(), []archive.UploadTarget{{PartitionID: p.id, Epoch: p.epoch(), End: end}})[0]
 }
 
-func TestNoUploadPassesACut(t *testing.T) {
+func TestNoUploadPassesBackupEndOffset(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(2, backedUp)
 		r.store.SetFault(objectstest.Fault{Delay: time.Second}, objects.Put)
@@ -91,7 +91,7 @@ func eager() []string {
 	return []string{compacted, rolling, "delete.retention.ms=0", "min.cleanable.dirty.ratio=0", "flush.ms=1000"}
 }
 
-func TestEveryCutOfACompactedLogHasItsTable(t *testing.T) {
+func TestEveryBackupOfCompactedLogHasLatestValues(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, eager()...)
 		p, table, random := r.part(0), map[string]string{}, rand.New(rand.NewPCG(1, 2))
@@ -124,7 +124,7 @@ func TestEveryCutOfACompactedLogHasItsTable(t *testing.T) {
 	})
 }
 
-func TestCompactionWaitsForAWholeUpload(t *testing.T) {
+func TestCompactionWaitsForFullLogUpload(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, append(eager(), backedUp)...)
 		r.store.SetFault(objectstest.Fault{Delay: 15 * time.Second}, objects.Put)
@@ -146,7 +146,7 @@ func TestCompactionWaitsForAWholeUpload(t *testing.T) {
 	})
 }
 
-func TestFailedWholeUploadCommitsNoPartAndLeaksNothing(t *testing.T) {
+func TestFailedFullLogUploadCommitsAndLeaksNothing(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, compacted, backedUp)
 		r.store.SetFaults(func(q objectstest.Request) (f objectstest.Fault) {
@@ -166,7 +166,7 @@ func TestFailedWholeUploadCommitsNoPartAndLeaksNothing(t *testing.T) {
 	})
 }
 
-func TestCutThatCompactionHasPassedFails(t *testing.T) {
+func TestBackupUploadFailsIfCompactionPassedItsEnd(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, append(eager(), backedUp)...)
 		defer r.Pause()()
@@ -181,7 +181,7 @@ func TestCutThatCompactionHasPassedFails(t *testing.T) {
 	})
 }
 
-func TestFullDiskFreesCompactionFromAFailingBackup(t *testing.T) {
+func TestFullDiskUnblocksCompactionDespiteFailingBackup(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, append(eager(), backedUp)...)
 		p, table, random := r.part(0), map[string]string{}, rand.New(rand.NewPCG(3, 4))

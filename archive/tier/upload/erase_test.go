@@ -73,7 +73,7 @@ func TestErasedRecordLeavesTheArchiveByItsDeadline(t *testing.T) {
 	}
 }
 
-func TestCutHasNothingThatIsPastItsDeadline(t *testing.T) {
+func TestBackupContainsNoRecordPastItsEraseDeadline(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		p := newTable(r)
 		r.SetBackupRetention(deadline)
@@ -87,7 +87,7 @@ func TestCutHasNothingThatIsPastItsDeadline(t *testing.T) {
 	})
 }
 
-func TestTieringStartsFromTheLogAsItIs(t *testing.T) {
+func TestEnablingTieringDoesNotResurrectErasedRecords(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		p := newTable(r)
 		p.erase("SECRET")

@@ -30,7 +30,7 @@ func (p *part) repair(m archive.RepairRequest, replace bool) []metadata.ObjectNa
 	return repaired
 }
 
-func TestLostPieceIsStoredAgainByteForByte(t *testing.T) {
+func TestLostDataObjectIsReuploadedByteForByte(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, backedUp, "segment.ms=1")
 		p := r.part(0)
@@ -52,7 +52,7 @@ func TestLostPieceIsStoredAgainByteForByte(t *testing.T) {
 	})
 }
 
-func TestOtherRecordsAtTheSameOffsetsMendNothing(t *testing.T) {
+func TestDifferentRecordsAtSameOffsetsAreNotUsedForRepair(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, backedUp)
 		defer r.Pause()()
@@ -70,7 +70,7 @@ func TestOtherRecordsAtTheSameOffsetsMendNothing(t *testing.T) {
 	})
 }
 
-func TestCompactedLogReplacesALostPieceAsAWhole(t *testing.T) {
+func TestCompactedLogIsReuploadedInFullToReplaceLostObject(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		p := newTable(r)
 		p.erase("SECRET")
@@ -87,7 +87,7 @@ func TestCompactedLogReplacesALostPieceAsAWhole(t *testing.T) {
 	})
 }
 
-func TestStandInIsReplacedAsFarAsTheDiskReaches(t *testing.T) {
+func TestPlaceholderIsReplacedWhereLocalLogHasRecords(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, tiered, keepsNone)
 		p := r.part(0)

@@ -67,7 +67,7 @@ func TestBrokerWithAnotherKeyIsHalted(t *testing.T) {
 
 // The first local segments are lost. They held the archive's end offset, and the start of the
 // archive's last leader epoch.
-func TestArchiveGoesOnAfterRecordsThatARepairGaveUp(t *testing.T) {
+func TestArchiveContinuesAfterRecordsLostInRepair(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, tiered, keepsNone, rolling)
 		p := r.part(0)

@@ -36,7 +36,7 @@ func (p *part) endTxn(id int64, commit bool) int64 {
 //
 // The archive has the log's bytes, epochs, producers and aborted transactions, whichever requests
 // fail.
-func TestArchiveEqualsTheLogWhateverFails(t *testing.T) {
+func TestArchiveMatchesLogDespiteStoreFailures(t *testing.T) {
 	for seed := range uint64(4) {
 		withFixture(t, func(t *testing.T, r *fixture) {
 			r.create(1, tiered, "local.retention.ms=20000", "segment.ms=15000")
@@ -126,7 +126,7 @@ func TestLeaderDeposedAtAnyStepCommitsNothing(t *testing.T) {
 	}
 }
 
-func TestCommitWithALostAnswerIsNotUploadedAgain(t *testing.T) {
+func TestCommitWithLostResponseIsNotUploadedAgain(t *testing.T) {
 	for _, applied := range []bool{true, false} {
 		withFixture(t, func(t *testing.T, r *fixture) {
 			r.create(1, tiered, keepsNone)
@@ -150,7 +150,7 @@ func TestCommitWithALostAnswerIsNotUploadedAgain(t *testing.T) {
 }
 
 // A broker commits at most once a second, and idle partitions cause no request.
-func TestCommitsAreSharedAndIdlePartitionsCostNothing(t *testing.T) {
+func TestCommitsAreBatchedAndIdlePartitionsMakeNoRequests(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(60, tiered, keepsNone)
 		r.store.SetFault(objectstest.Fault{Delay: 300 * time.Millisecond}, objects.Put)
@@ -178,7 +178,7 @@ func TestCommitsAreSharedAndIdlePartitionsCostNothing(t *testing.T) {
 	})
 }
 
-func TestOnlyFullPiecesGoBeforeTheirTime(t *testing.T) {
+func TestOnlyFullDataObjectsAreUploadedEarly(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, tiered)
 		p := r.part(0)
@@ -193,7 +193,7 @@ func TestOnlyFullPiecesGoBeforeTheirTime(t *testing.T) {
 	})
 }
 
-func TestSegmentThatClosesByAgeIsUploaded(t *testing.T) {
+func TestSegmentRolledByAgeIsUploaded(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, tiered, "segment.ms=20000")
 		p := r.part(0)
@@ -203,7 +203,7 @@ func TestSegmentThatClosesByAgeIsUploaded(t *testing.T) {
 	})
 }
 
-func TestClearingIsDroppedIfTheTopicIsTieredAgain(t *testing.T) {
+func TestArchiveIsNotClearedIfTieringIsReenabled(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, backedUp)
 		p, release := r.part(0), make(chan struct{})
@@ -223,7 +223,7 @@ func TestClearingIsDroppedIfTheTopicIsTieredAgain(t *testing.T) {
 	})
 }
 
-func TestFailingPartitionBacksOffAndHoldsUpNoOther(t *testing.T) {
+func TestFailingPartitionBacksOffWithoutBlockingOthers(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(3, tiered, keepsNone)
 		hangs, fails, works := r.part(0), r.part(1), r.part(2)
@@ -259,7 +259,7 @@ func TestFailingPartitionBacksOffAndHoldsUpNoOther(t *testing.T) {
 	})
 }
 
-func TestOutageDeletesNothingAndIsCaughtUp(t *testing.T) {
+func TestOutageDeletesNothingAndUploadsCatchUp(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, tiered, "local.retention.ms=70000", rolling)
 		p := r.part(0)
@@ -325,7 +325,7 @@ func TestStoreOfAnotherOwnerHaltsUploadsAndDeletion(t *testing.T) {
 	}
 }
 
-func TestClaimsTakeEffectAtOnce(t *testing.T) {
+func TestOwnershipChangesTakeEffectImmediately(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, tiered, "local.retention.ms=30000")
 		p := r.part(0)
@@ -352,7 +352,7 @@ func TestClaimsTakeEffectAtOnce(t *testing.T) {
 	})
 }
 
-func TestDamageOnTheDiskIsNotArchived(t *testing.T) {
+func TestDiskCorruptionIsNotArchived(t *testing.T) {
 	for name, c := range map[string]struct {
 		position     int64 // in the last batch of the second piece, whose offset is 31
 		whileWriting bool
@@ -383,7 +383,7 @@ func TestDamageOnTheDiskIsNotArchived(t *testing.T) {
 	}
 }
 
-func TestSmallPiecesAreMerged(t *testing.T) {
+func TestSmallDataObjectsAreMerged(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, backedUp)
 		p := r.part(0)
@@ -445,7 +445,7 @@ func TestRetentionRaisesTheStartBeforeTheCatalogShrinks(t *testing.T) {
 	})
 }
 
-func TestDisabledCopiesStillExpire(t *testing.T) {
+func TestRetentionAppliesWithRemoteCopyDisabled(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, tiered, "retention.ms=100000", rolling)
 		p := r.part(0)
@@ -488,7 +488,7 @@ func TestBackfillLeavesTheDiskButStaysInTheStoreForTheGracePeriod(t *testing.T) 
 	})
 }
 
-func TestRestoreHoldsRetentionButNotUploads(t *testing.T) {
+func TestRestoreSuspendsRetentionButNotUploads(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, tiered, "retention.ms=20000", keepsNone)
 		p := r.part(0)
@@ -513,7 +513,7 @@ func TestRestoreHoldsRetentionButNotUploads(t *testing.T) {
 	})
 }
 
-func TestBackupBeginsAnewWithoutItsCatalogOrItsRecords(t *testing.T) {
+func TestArchiveIsResetIfCatalogIsLostOrAllRecordsAreDeleted(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, backedUp)
 		p := r.part(0)
@@ -537,7 +537,7 @@ func TestBackupBeginsAnewWithoutItsCatalogOrItsRecords(t *testing.T) {
 	})
 }
 
-func TestPointerHasItsEpochAlthoughTheStartPassesTheUpload(t *testing.T) {
+func TestPointerKeepsItsEpochIfLogStartPassesTheUpload(t *testing.T) {
 	for _, step := range []objects.Op{objects.Get, objects.Put} {
 		withFixture(t, func(t *testing.T, r *fixture) {
 			r.create(1, backedUp)
@@ -586,7 +586,7 @@ func TestTieredPartitionKeepsAPointerWhoseCatalogIsMissing(t *testing.T) {
 	})
 }
 
-func TestPointerThatTheLogDoesNotContinueIsReplaced(t *testing.T) {
+func TestArchiveThatDivergedFromLogIsReplaced(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, backedUp)
 		p := r.part(0)
@@ -603,7 +603,7 @@ func TestPointerThatTheLogDoesNotContinueIsReplaced(t *testing.T) {
 	})
 }
 
-func TestUploadsKeepToTheRate(t *testing.T) {
+func TestUploadsRespectRateLimit(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, tiered)
 		r.SetRate(dataObjectBytes / 10)

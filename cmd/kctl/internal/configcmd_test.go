@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
-func TestBadSettingsAreRefused(t *testing.T) {
+func TestInvalidSettingsAreRejected(t *testing.T) {
 	testkit.Tree(configcmd.Command).ExpectUsageErrors(t, map[string]string{
 		"config get":                         "missing resource",
 		"config get tpoic t":                 "did you mean topic?",

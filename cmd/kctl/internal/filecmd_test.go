@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
-func TestDumpTellsAWholeFileFromADamagedOne(t *testing.T) {
+func TestDumpDistinguishesIntactAndCorruptFiles(t *testing.T) {
 	for _, c := range []struct {
 		name, content, want string
 		status              int

@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/helpcmd"
 )
 
-func TestRoffTakesNoTextForItsOwn(t *testing.T) {
+func TestRoffTextEscapesSpecialCharacters(t *testing.T) {
 	for in, want := range map[string]string{
 		`a\b`: `a\(rsb`, ".x": `\&.x`, "'x": `\&'x`, "a-b `C`": `a\-b C`, "two\nlines": "two lines",
 	} {

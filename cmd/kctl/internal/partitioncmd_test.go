@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
-func TestContradictionsAreRefused(t *testing.T) {
+func TestConflictingPartitionFlagsAreRejected(t *testing.T) {
 	testkit.Tree(partitioncmd.Command).ExpectUsageErrors(t, map[string]string{
 		"partition reassign t":                    "missing reassignment target",
 		"partition reassign --to 1":               "or use --all",

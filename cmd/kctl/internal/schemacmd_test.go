@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
-func TestMistakesAreRefusedBeforeConnecting(t *testing.T) {
+func TestInvalidSchemaCommandsAreRejectedBeforeConnecting(t *testing.T) {
 	testkit.Tree(schemacmd.Command).ExpectUsageErrors(t, map[string]string{
 		"schema get":                                 "missing the subject",
 		"schema get s --id 1 --version 2":            "only one of",

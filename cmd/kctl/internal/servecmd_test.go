@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
-func TestFlagsReachTheirSettings(t *testing.T) {
+func TestServeFlagsSetTheirSettings(t *testing.T) {
 	t.Chdir(t.TempDir())
 	out, stderr, status := testkit.Tree(servecmd.Command).Run(t, nil, "serve --dry-run --id 7 --rack north --set num.partitions=6")
 	for _, want := range []string{`node\.id *= *7`, `broker\.rack *= *north`, `num\.partitions *= *6`} {
@@ -22,7 +22,7 @@ func TestFlagsReachTheirSettings(t *testing.T) {
 	}
 }
 
-func TestBadSettingsStopTheStart(t *testing.T) {
+func TestInvalidSettingsPreventStartup(t *testing.T) {
 	testkit.Tree(servecmd.Command).ExpectUsageErrors(t, map[string]string{
 		"serve --dry-run server.properties":               "too many arguments",
 		"serve --dry-run --set num.partitions=many":       "num.partitions",

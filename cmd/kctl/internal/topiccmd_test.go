@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/topiccmd"
 )
 
-func TestBadChangesAreRefused(t *testing.T) {
+func TestInvalidTopicChangesAreRejected(t *testing.T) {
 	testkit.Tree(topiccmd.Command).ExpectUsageErrors(t, map[string]string{
 		"topic create":                          "missing topic",
 		"topic create t -p 0":                   "--partitions must be at least 1",

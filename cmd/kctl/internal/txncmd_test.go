@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/txncmd"
 )
 
-func TestEndingNeedsAWholeAddress(t *testing.T) {
+func TestTxnCommandsRequireFullyIdentifiedTransaction(t *testing.T) {
 	testkit.Tree(txncmd.Command).ExpectUsageErrors(t, map[string]string{
 		"txn commit --topic t --partition 0":    "--start-offset",
 		"txn commit --topic t --start-offset 0": "--partition",

@@ -143,7 +143,7 @@ func TestGroupWithAMemberKeepsItsStates(t *testing.T) {
 	})
 }
 
-func TestIntentOutlivesAFailureOfTheStore(t *testing.T) {
+func TestPendingChangeSurvivesStoreFailure(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.is(r.reset("jobs", 5), store.ErrNotAvailable)
 		r.openStore()
@@ -165,7 +165,7 @@ func TestGroupIsNotDeletedBeforeItsStates(t *testing.T) {
 	})
 }
 
-func TestChangesOfOneGroupTakeTurns(t *testing.T) {
+func TestChangesToOneGroupAreSerialized(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.openStore()
 		r.is(r.withGroupLock(t.Context(), "g", func() error {

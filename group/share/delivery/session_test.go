@@ -91,7 +91,7 @@ func TestSessionsAreBounded(t *testing.T) {
 	})
 }
 
-func TestEachPartitionTakesItsTurnAtTheFront(t *testing.T) {
+func TestFetchRotatesTheFirstPartition(t *testing.T) {
 	withSessions(t, func(_ *testing.T, s *sessions) {
 		s.wantSources(s.send("a", OpenSession, &Fetch{}, nil, 0, 1, 2, 1), "[0 1 2]")
 		s.wantSources(s.send("a", 1, &Fetch{}, nil), "[1 2 0]")
@@ -100,7 +100,7 @@ func TestEachPartitionTakesItsTurnAtTheFront(t *testing.T) {
 	})
 }
 
-func TestNewFetchEndsTheWaitOfTheLastOne(t *testing.T) {
+func TestNewFetchInterruptsThePreviousFetch(t *testing.T) {
 	withSessions(t, func(t *testing.T, s *sessions) {
 		first := s.send("a", OpenSession, &Fetch{}, nil)
 		s.send("a", 1, nil, nil)
@@ -128,7 +128,7 @@ func TestSessionEndsWithTheConnectionThatOpenedItLast(t *testing.T) {
 	})
 }
 
-func TestFirstPartitionStaysOnlyBrieflyAndForAcknowledgements(t *testing.T) {
+func TestRotationIsDelayedOnlyBrieflyForAcknowledgements(t *testing.T) {
 	var r rotation
 	for i, fetch := range []struct {
 		at   time.Duration

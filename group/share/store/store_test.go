@@ -137,7 +137,7 @@ func TestResultsKeepTheOrderOfOperationsAcrossPartitions(t *testing.T) {
 	})
 }
 
-func TestOnlyChangesThatAreNeverRepeatedWaitForTheDisk(t *testing.T) {
+func TestOnlyUnrepeatableChangesWaitForDiskSync(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.createTopic(nil, 1)
 		for _, change := range []share.Op{
@@ -168,7 +168,7 @@ func TestOperationWaitsForTheTopic(t *testing.T) {
 	})
 }
 
-func TestOtherBrokersPartitionIsNotWrittenHere(t *testing.T) {
+func TestPartitionLedByAnotherBrokerIsNotWrittenLocally(t *testing.T) {
 	withFixture(t, func(_ *testing.T, r *fixture) {
 		r.register(2)
 		r.createTopic(nil, 2)
@@ -176,7 +176,7 @@ func TestOtherBrokersPartitionIsNotWrittenHere(t *testing.T) {
 	})
 }
 
-func TestStateAboveTheMessageSizeChangesNothing(t *testing.T) {
+func TestStateAboveMaxMessageSizeIsRejected(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.startSyncing()
 		r.createTopic(map[string]string{"max.message.bytes": "1000"}, 1)
@@ -193,7 +193,7 @@ func TestStateAboveTheMessageSizeChangesNothing(t *testing.T) {
 }
 
 // An import can leave a stored leader epoch above the partition's.
-func TestOnlyThePresentLeaderClaimsAgainstAHigherEpoch(t *testing.T) {
+func TestOnlyCurrentLeaderOverridesAHigherStoredEpoch(t *testing.T) {
 	withFixture(t, func(_ *testing.T, r *fixture) {
 		r.startSyncing()
 		r.createTopic(nil, 1)

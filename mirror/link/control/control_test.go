@@ -160,7 +160,7 @@ func TestDryRunCountsAndCreatesNothing(t *testing.T) {
 	r.wantNothingCreated()
 }
 
-func TestCreateNamesTheMissingPermissions(t *testing.T) {
+func TestCreateReportsMissingPermissions(t *testing.T) {
 	r := newFixture(t)
 	for text, denied := range map[string][]kmsg.ACLOperation{
 		"needs Read on the source topic":                     {kmsg.ACLOperationRead},
@@ -177,7 +177,7 @@ func TestCreateNamesTheMissingPermissions(t *testing.T) {
 	}
 }
 
-func TestCreateRefusesAnUnusableSource(t *testing.T) {
+func TestCreateRejectsUnusableSource(t *testing.T) {
 	r := newFixture(t)
 	for id, text := range map[string]string{
 		"": "reports no cluster ID", r.Quorum.Image().ClusterID().String(): "is this same cluster",
@@ -193,7 +193,7 @@ func TestCreateRefusesAnUnusableSource(t *testing.T) {
 	r.wantNothingCreated()
 }
 
-func TestCreateAsksAgainForSettingsThatABrokerLacks(t *testing.T) {
+func TestCreateRetriesSettingsOfTopicUnknownToBroker(t *testing.T) {
 	r := newFixture(t)
 	r.source.WithState(func(st *linktest.State) { st.Topics["t"].Settings["retention.ms"] = "123456789" })
 	first := true
@@ -207,7 +207,7 @@ func TestCreateAsksAgainForSettingsThatABrokerLacks(t *testing.T) {
 	}
 }
 
-func TestPollsFollowTopicsPartitionsSettingsAndGroups(t *testing.T) {
+func TestPollsSyncTopicsPartitionsSettingsAndGroups(t *testing.T) {
 	r := newFixture(t).mirror()
 	r.source.WithState(func(st *linktest.State) {
 		st.AddTopic("new", 1).Partitions[0].Write("x")
@@ -238,7 +238,7 @@ func TestStatusShowsAnOutageOfTheSource(t *testing.T) {
 	})
 }
 
-func TestAnotherClusterIsNeitherFollowedNorAccepted(t *testing.T) {
+func TestSourceWithDifferentClusterIDIsRejected(t *testing.T) {
 	r := newFixture(t).mirror()
 	other := linktest.NewSource(t)
 	other.WithState(func(st *linktest.State) { st.ClusterID = "other" })
@@ -266,7 +266,7 @@ func TestFailoverNeedsNoSource(t *testing.T) {
 	r.awaitState(private.StateStopped)
 }
 
-func TestRecoverGivesUpWhatTheSourceHasLost(t *testing.T) {
+func TestRecoverDiscardsRecordsLostAtSource(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		lose func(*linktest.State)
@@ -308,7 +308,7 @@ func TestRecoverGivesUpWhatTheSourceHasLost(t *testing.T) {
 	}
 }
 
-func TestWaitSeesATopicThatWasJustCreated(t *testing.T) {
+func TestStatusWaitSeesNewlyCreatedSourceTopic(t *testing.T) {
 	r := newFixtureWith(t, map[string]string{"mirror.metadata.refresh.interval.ms": "3600000"}).mirror()
 	testkit.Eventually(t, "the mirror to catch up", func() bool { return len(mirror.Obstacles(r.status(), 0)) == 0 })
 	r.source.WithState(func(st *linktest.State) { st.AddTopic("new", 1).Partitions[0].Write("x") })

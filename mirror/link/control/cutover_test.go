@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestCutoverWaitsForTheSourceAndOutlivesItsController(t *testing.T) {
+func TestCutoverWaitsForSourceAndSurvivesControllerChange(t *testing.T) {
 	r := newFixture(t).mirror()
 	r.source.WithState(func(st *linktest.State) {
 		st.Topics["t"].Partitions[0].Unstable = 1
@@ -61,7 +61,7 @@ func TestCutoverTimesOutWithoutTheSource(t *testing.T) {
 	r.AwaitCopied("t", 0, 4)
 }
 
-func TestFreezeWithoutPermissionIsRefusedAtOnce(t *testing.T) {
+func TestFreezeWithoutPermissionIsRejectedImmediately(t *testing.T) {
 	r := newFixture(t).mirror()
 	r.deny(kmsg.ACLOperationAlterConfigs)
 	_, err := r.try(private.ChangeMirrorRequest{Action: private.MirrorCutover, Freeze: true})
@@ -107,7 +107,7 @@ func TestCancelledFreezeRestoresTheSettingsOfTheSource(t *testing.T) {
 	}
 }
 
-func TestCutoverTakesATopicThatAPollAddsDuringTheRequest(t *testing.T) {
+func TestCutoverIncludesTopicAddedByConcurrentPoll(t *testing.T) {
 	r := newFixture(t).mirror()
 	before, _ := metadata.MirrorsOf(r.Quorum.Image()).Get(linktest.Mirror)
 	r.source.WithState(func(st *linktest.State) { st.AddTopic("new", 1).Partitions[0].Write("x") })
@@ -118,7 +118,7 @@ func TestCutoverTakesATopicThatAPollAddsDuringTheRequest(t *testing.T) {
 	}
 }
 
-func TestHiddenTopicIsNotTakenForDeleted(t *testing.T) {
+func TestHiddenTopicIsNotTreatedAsDeleted(t *testing.T) {
 	r := newFixture(t).mirror()
 	r.source.WithPartition("t", 0, func(p *linktest.Partition) { p.Truncate(1) })
 	r.AwaitFailed("t", 0)

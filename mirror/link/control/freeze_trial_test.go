@@ -29,7 +29,7 @@ func (r *fixture) protect(code *int16) {
 	})
 }
 
-func TestPreviewDryRunAndCutoverMakeTheSameTrial(t *testing.T) {
+func TestPreviewDryRunAndCutoverAllValidateFreeze(t *testing.T) {
 	t.Parallel()
 	for want, prepare := range map[string]func(*fixture){
 		"does not allow clients to alter settings; stop the producers": func(r *fixture) {
@@ -61,7 +61,7 @@ func TestPreviewDryRunAndCutoverMakeTheSameTrial(t *testing.T) {
 	}
 }
 
-func TestFreezeThatFailsForOneTopicEndsTheCutoverAndIsLifted(t *testing.T) {
+func TestFreezeFailureOfOneTopicAbortsCutoverAndUnfreezes(t *testing.T) {
 	t.Parallel()
 	for want, later := range map[string]int16{"does not apply it": 0, "INVALID_CONFIG": kerr.InvalidConfig.Code} {
 		t.Run(want, func(t *testing.T) {
@@ -90,7 +90,7 @@ func TestFreezeThatFailsForOneTopicEndsTheCutoverAndIsLifted(t *testing.T) {
 	}
 }
 
-func TestFrozenIsWhatTheSourceShowsNow(t *testing.T) {
+func TestStatusReportsCurrentFreezeStateOfSource(t *testing.T) {
 	r := newFixture(t).mirror()
 	r.change(withFreeze)
 	r.awaitState(private.StateStopped)
@@ -113,7 +113,7 @@ func TestFrozenIsWhatTheSourceShowsNow(t *testing.T) {
 	})
 }
 
-func TestEndedMirrorPromisesNoFreezeAndNoCopy(t *testing.T) {
+func TestEndedMirrorRejectsFreezeAndWarnsOfFilterChange(t *testing.T) {
 	r, q := newFixture(t).mirror(), withFreeze
 	r.change(private.ChangeMirrorRequest{Action: private.MirrorCutover})
 	r.awaitState(private.StateStopped)
@@ -125,7 +125,7 @@ func TestEndedMirrorPromisesNoFreezeAndNoCopy(t *testing.T) {
 	r.wantNotes(r.change(q).Notes, "the new filters have no effect")
 }
 
-func TestLimitBehindAnEarlierFreezeIsMissingUntilItIsRestored(t *testing.T) {
+func TestSizeLimitOverwrittenByEarlierFreezeIsReportedUntilRestored(t *testing.T) {
 	r := newFixture(t)
 	setLimit := func(value string) {
 		r.source.WithState(func(st *linktest.State) { st.Topics["t"].Settings[mirror.MaxMessageBytes] = value })

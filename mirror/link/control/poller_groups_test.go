@@ -12,7 +12,7 @@ import (
 )
 
 // The coordinators skip a topic while it is paused.
-func TestRoundOfOffsetsWithAPauseDoesNotCount(t *testing.T) {
+func TestOffsetSyncInterruptedByPauseDoesNotCount(t *testing.T) {
 	r := newFixture(t).mirror()
 	copied := func() bool { return !r.status().OffsetsDue }
 	testkit.Eventually(t, "the first round", copied)

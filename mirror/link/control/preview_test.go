@@ -50,7 +50,7 @@ func (r *fixture) alterSetting(name, value string) (private.ChangeMirrorResponse
 	return r.try(private.ChangeMirrorRequest{Action: private.MirrorAlter, Settings: map[string]string{name: value}})
 }
 
-func TestRequestsWithAnEmptyFilterAreRefused(t *testing.T) {
+func TestRequestsWithEmptyFilterAreRejected(t *testing.T) {
 	r := newFixture(t)
 	wantEmpty := func(_ any, err error) {
 		t.Helper()
@@ -68,7 +68,7 @@ func TestRequestsWithAnEmptyFilterAreRefused(t *testing.T) {
 	wantEmpty(r.try(private.ChangeMirrorRequest{Action: private.MirrorFailover, Topics: []string{}}))
 }
 
-func TestExclusionsThatMatchNothingAreNamed(t *testing.T) {
+func TestExclusionsThatMatchNothingAreReported(t *testing.T) {
 	r := newFixture(t)
 	r.source.WithState(func(st *linktest.State) {
 		st.AddTopic("pii-customers", 1)
@@ -87,7 +87,7 @@ func TestExclusionsThatMatchNothingAreNamed(t *testing.T) {
 	}
 }
 
-func TestPreviewGivesNoFalseSize(t *testing.T) {
+func TestPreviewReportsSizeOfTieredTopicAsUnknown(t *testing.T) {
 	r := newFixture(t)
 	r.source.WithState(func(st *linktest.State) { st.Topics["t"].Settings["remote.storage.enable"] = "true" })
 	plan := r.preview(nil)
@@ -97,7 +97,7 @@ func TestPreviewGivesNoFalseSize(t *testing.T) {
 	}
 }
 
-func TestPreviewAsksForSizesOnlyIfTheSourceHasThem(t *testing.T) {
+func TestPreviewRequestsSizesOnlyIfSourceSupportsDescribeLogDirs(t *testing.T) {
 	r := newFixture(t)
 	r.source.WithState(func(st *linktest.State) { delete(st.Versions, kmsg.DescribeLogDirs) })
 	plan := r.preview(nil)
@@ -106,7 +106,7 @@ func TestPreviewAsksForSizesOnlyIfTheSourceHasThem(t *testing.T) {
 	}
 }
 
-func TestPreviewComparesTheSettingsOfBrokers(t *testing.T) {
+func TestPreviewComparesBrokerSettings(t *testing.T) {
 	r := newFixtureWith(t, map[string]string{"offsets.retention.minutes": "10080"})
 	for code, want := range map[int16]string{
 		0:                                    "offsets.retention.minutes=10080 in this cluster (43200",
@@ -124,7 +124,7 @@ func TestPreviewComparesTheSettingsOfBrokers(t *testing.T) {
 	}
 }
 
-func TestOnlyANewMirrorLeavesOutTheTopicsOfTheSourcesBrokers(t *testing.T) {
+func TestOnlyNewMirrorExcludesVendorBrokerTopics(t *testing.T) {
 	r := newFixture(t)
 	r.source.WithState(func(st *linktest.State) { st.AddTopic("_confluent-metrics", 1) })
 	r.wantNotes(r.preview(nil).Skipped, "source's brokers: _confluent-metrics;", "!_redpanda")
@@ -140,14 +140,14 @@ func TestOnlyANewMirrorLeavesOutTheTopicsOfTheSourcesBrokers(t *testing.T) {
 	}
 }
 
-func TestPreviewNamesThePermissionToFreeze(t *testing.T) {
+func TestPreviewReportsMissingFreezePermission(t *testing.T) {
 	r := newFixture(t)
 	r.wantNotes(r.preview(nil).MissingPermissions, "!AlterConfigs")
 	r.deny(kmsg.ACLOperationAlterConfigs)
 	r.wantNotes(r.preview(nil).MissingPermissions, "needs AlterConfigs on topic t in the source cluster")
 }
 
-func TestNamedTopicThatTheSourceHidesIsRefused(t *testing.T) {
+func TestExplicitlyIncludedTopicHiddenBySourceIsRejected(t *testing.T) {
 	r := newFixture(t)
 	r.source.WithState(func(st *linktest.State) {
 		st.AddTopic("a.b", 1).Denied = []kmsg.ACLOperation{kmsg.ACLOperationDescribe}
@@ -159,7 +159,7 @@ func TestNamedTopicThatTheSourceHidesIsRefused(t *testing.T) {
 	r.wantNotes(plan.Skipped, `"shop\\..*" may match more source topics`, `!"t.*" may`)
 }
 
-func TestTopicsThatAnACLHidesAreNamed(t *testing.T) {
+func TestTopicsHiddenByACLAreReported(t *testing.T) {
 	r := newFixture(t)
 	hide := func(name string, pattern kmsg.ACLResourcePatternType, topic string) {
 		r.source.WithState(func(st *linktest.State) {
@@ -198,7 +198,7 @@ func TestTopicsThatAnACLHidesAreNamed(t *testing.T) {
 	})
 }
 
-func TestPreviewSaysThatUnreadableACLsMayHideTopics(t *testing.T) {
+func TestPreviewWarnsThatUnreadableACLsMayHideTopics(t *testing.T) {
 	r := newFixture(t)
 	linktest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) {
 		resp.ErrorCode = kerr.ClusterAuthorizationFailed.Code
@@ -207,7 +207,7 @@ func TestPreviewSaysThatUnreadableACLsMayHideTopics(t *testing.T) {
 	r.wantNotes(r.preview(map[string]string{"topics.include": "t"}).Skipped, "!cannot determine whether an ACL hides")
 }
 
-func TestSelectedTopicWithoutACopyFailsTheMirror(t *testing.T) {
+func TestSelectedTopicThatCannotBeMirroredFailsMirror(t *testing.T) {
 	r := newFixture(t).mirror()
 	r.addLocalTopic("u")
 	r.source.WithState(func(st *linktest.State) { st.AddTopic("u", 1) })
@@ -222,7 +222,7 @@ func TestSelectedTopicWithoutACopyFailsTheMirror(t *testing.T) {
 	r.awaitState(private.StateMirroring)
 }
 
-func TestRehearsalThatIsNotResumedFailsTheMirror(t *testing.T) {
+func TestTopicNotResumedAfterFailoverDrillFailsMirror(t *testing.T) {
 	r := newFixtureWith(t, map[string]string{"mirror.metadata.refresh.interval.ms": "3600000"}).mirror()
 	testkit.Eventually(t, "the only poll", func() bool { return r.status().PolledMs >= 0 })
 	r.change(private.ChangeMirrorRequest{Action: private.MirrorFailover, Topics: []string{"t"}})
@@ -236,7 +236,7 @@ func TestRehearsalThatIsNotResumedFailsTheMirror(t *testing.T) {
 	r.awaitState(private.StateMirroring)
 }
 
-func TestTopicThatBothClustersHaveDeletedIsNotMissed(t *testing.T) {
+func TestTopicDeletedInBothClustersIsNotReportedMissing(t *testing.T) {
 	r := newFixture(t).mirror()
 	r.change(private.ChangeMirrorRequest{Action: private.MirrorFailover, Topics: []string{"t"}})
 	local, _ := r.Quorum.Image().Topic("t")
@@ -246,7 +246,7 @@ func TestTopicThatBothClustersHaveDeletedIsNotMissed(t *testing.T) {
 	r.awaitState(private.StateMirroring)
 }
 
-func TestSchemasOfTheSourceAreNotLeftOutInSilence(t *testing.T) {
+func TestExcludedSchemasTopicIsReported(t *testing.T) {
 	r := newFixture(t)
 	without := map[string]string{"topics.exclude": "_schemas"}
 	r.wantNotes(r.preview(without).Skipped, "!source's schemas")
@@ -276,7 +276,7 @@ func TestMirrorOfApacheKafkaRecordsOrigins(t *testing.T) {
 	}
 }
 
-func TestMirrorThatExistsKeepsItsTokenURL(t *testing.T) {
+func TestExistingMirrorKeepsItsTokenURL(t *testing.T) {
 	r := newFixture(t)
 	const setting = "sasl.oauthbearer.token.endpoint.url" // without SASL, nothing is fetched from it
 	r.AddMirror(r.source, map[string]string{setting: "https://idp.invalid/old"})

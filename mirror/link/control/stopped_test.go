@@ -47,7 +47,7 @@ func TestStoppedTopicWithLateRecordsIsNotCutOver(t *testing.T) {
 }
 
 // The source has become a copy of this cluster, and the broker that lists its topics is cut off.
-func TestCopiedRecordsAreNotLateDespiteAnOldListing(t *testing.T) {
+func TestReverseMirroredRecordsAreNotLateWritesDespiteStaleMetadata(t *testing.T) {
 	r := newStoppedFixture(t, private.MirrorCutover)
 	linktest.Intercept(r.source, func(_ int32, resp *kmsg.MetadataResponse) {
 		for _, topic := range resp.Topics {
@@ -68,7 +68,7 @@ func TestCopiedRecordsAreNotLateDespiteAnOldListing(t *testing.T) {
 	}
 }
 
-func TestStoppedTopicThatGrowsHoldsUpACutover(t *testing.T) {
+func TestLateWritesToStoppedTopicBlockCutover(t *testing.T) {
 	r := newStoppedFixture(t, private.MirrorFailover)
 	r.source.WithState(func(st *linktest.State) { st.Topics["u"].Partitions[0].Unstable = 1 })
 	r.wantNotes(r.change(wholeCutover).Notes, "topic t was already failed over")

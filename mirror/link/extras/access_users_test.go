@@ -15,7 +15,7 @@ func (r fixture) requestsForUsers() []*kmsg.DescribeUserSCRAMCredentialsRequest 
 	return linktest.Requests[*kmsg.DescribeUserSCRAMCredentialsRequest](r.source)
 }
 
-func TestUsersAreAskedForOnlyWithThePermissionAndNeverWithANullList(t *testing.T) {
+func TestUsersAreListedOnlyWithPermissionAndNeverWithNullList(t *testing.T) {
 	r := newFixture(t, map[string]string{mirror.ACLsExclude: ".*"})
 	r.source.WithState(func(st *linktest.State) { st.Users = []string{"carol"} })
 	reject := func(why *kerr.Error) {

@@ -97,7 +97,7 @@ func (r fixture) join(id string) {
 	r.must(<-joined)
 }
 
-func TestOffsetsFollowTheSourceInBothDirections(t *testing.T) {
+func TestOffsetsFollowSourceForwardsAndBackwards(t *testing.T) {
 	r := newFixture(t, map[string]string{mirror.GroupsExclude: "private"})
 	r.setGroup("private", linktest.Group{Offsets: at(1)})
 	for _, offset := range []int64{2, 4, 1} {
@@ -119,7 +119,7 @@ func TestOffsetIsCappedUntilItsRecordsHaveArrived(t *testing.T) {
 	r.wantOffset("g", 6)
 }
 
-func TestGroupWithMembersHereIsLeftAlone(t *testing.T) {
+func TestGroupWithLocalMembersIsNotModified(t *testing.T) {
 	r := newFixture(t, nil)
 	r.setGroup("g", linktest.Group{Offsets: at(2)})
 	r.wantOffset("g", 2)
@@ -152,7 +152,7 @@ func TestNothingIsCopiedAfterAFailover(t *testing.T) {
 	r.wantAllowed("bob", false)
 }
 
-func TestUnreadableGroupHoldsUpTheCutoverButNoOtherGroup(t *testing.T) {
+func TestUnreadableGroupBlocksCutoverButNotOtherGroups(t *testing.T) {
 	r := newFixture(t, nil)
 	r.setGroup("denied", linktest.Group{Err: kerr.GroupAuthorizationFailed})
 	r.setGroup("g", linktest.Group{Offsets: at(2)})
@@ -164,7 +164,7 @@ func TestUnreadableGroupHoldsUpTheCutoverButNoOtherGroup(t *testing.T) {
 	}
 }
 
-func TestOffsetsStayDueWhileAGroupCannotBeRead(t *testing.T) {
+func TestSyncNeedsRetryWhileGroupIsUnreadable(t *testing.T) {
 	r := newFixture(t, nil)
 	r.setGroup("broken", linktest.Group{Err: kerr.UnknownServerError})
 	r.setGroup("g", linktest.Group{Offsets: at(2)})
@@ -174,7 +174,7 @@ func TestOffsetsStayDueWhileAGroupCannotBeRead(t *testing.T) {
 	}
 }
 
-func TestUserWhoMayDescribeNoGroupHoldsUpTheCutover(t *testing.T) {
+func TestCutoverWaitsIfUserCannotDescribeAnyGroup(t *testing.T) {
 	for name, settings := range map[string]map[string]string{"all": nil, "prefix": {mirror.GroupsInclude: "shop-.*"}} {
 		t.Run(name, func(t *testing.T) {
 			r := newFixture(t, settings)
@@ -186,7 +186,7 @@ func TestUserWhoMayDescribeNoGroupHoldsUpTheCutover(t *testing.T) {
 	}
 }
 
-func TestUserWhoSeesSomeGroupsHoldsUpTheCutover(t *testing.T) {
+func TestCutoverWaitsIfUserCanDescribeOnlySomeGroups(t *testing.T) {
 	for name, c := range map[string]struct {
 		include   string
 		onCluster int16
@@ -218,7 +218,7 @@ func TestKnownGroupIsCopiedWhileNoBrokerListsIt(t *testing.T) {
 	r.wantOffset("g", 3)
 }
 
-func TestFinishWaitsForMembersAndThenForCommitsToStop(t *testing.T) {
+func TestFinalSyncWaitsForMembersAndThenForCommitsToStop(t *testing.T) {
 	r := newFixture(t, nil)
 	r.setGroup("elsewhere", linktest.Group{Subscription: []string{"other"}})
 	r.setGroup("g", linktest.Group{Subscription: []string{"t"}})
@@ -234,7 +234,7 @@ func TestFinishWaitsForMembersAndThenForCommitsToStop(t *testing.T) {
 	}
 }
 
-func TestFinishFailsWhileGroupsMayBeMissing(t *testing.T) {
+func TestFinalSyncFailsWhileGroupsMayBeMissing(t *testing.T) {
 	r := newFixture(t, nil)
 	undo := linktest.Intercept(r.source, func(broker int32, resp *kmsg.ListGroupsResponse) {
 		if broker == 1 {
@@ -335,7 +335,7 @@ func TestACLsStayWhileTheSourceDoesNotListThem(t *testing.T) {
 	r.wantNotes(r.syncer.Report().Skipped)
 }
 
-func TestExcludedACLsAreNotAskedFor(t *testing.T) {
+func TestExcludedACLsAreNotRequested(t *testing.T) {
 	r := newFixture(t, map[string]string{mirror.ACLsExclude: ".*"})
 	r.must(r.syncAccess())
 	if n := len(linktest.Requests[*kmsg.DescribeACLsRequest](r.source)); n > 0 {
@@ -343,7 +343,7 @@ func TestExcludedACLsAreNotAskedFor(t *testing.T) {
 	}
 }
 
-func TestSurveyCountsAndWritesNothing(t *testing.T) {
+func TestPreviewCountsAndWritesNothing(t *testing.T) {
 	r := newFixture(t, nil)
 	r.setGroup("g", linktest.Group{Offsets: at(2)})
 	r.setGroup("elsewhere", linktest.Group{Offsets: map[string]int64{"other": 1}})

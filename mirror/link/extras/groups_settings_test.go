@@ -23,7 +23,7 @@ func (r *fixture) offer(key kmsg.Key, version int16) {
 	r.t.Cleanup(r.client.Close)
 }
 
-func TestGroupSettingsSurviveALostPermissionWhichHoldsUpNothing(t *testing.T) {
+func TestLostPermissionKeepsGroupSettingsAndBlocksNothing(t *testing.T) {
 	r := newFixture(t, nil)
 	r.setGroup("g", linktest.Group{Offsets: at(2)})
 	r.wantOffset("g", 2)
@@ -66,7 +66,7 @@ func TestGroupSettingsSurviveALostPermissionWhichHoldsUpNothing(t *testing.T) {
 	wantLevel("")
 }
 
-func TestSettingsOfAnUnusedGroupGoAlsoUnderANewController(t *testing.T) {
+func TestUnusedGroupSettingsAreRemovedAfterControllerChange(t *testing.T) {
 	r := newFixture(t, map[string]string{mirror.GroupsInclude: "unused"})
 	r.offer(kmsg.ConsumerGroupHeartbeat, 1)
 	for _, level := range []string{"read_committed", ""} {
@@ -90,7 +90,7 @@ func TestSettingsOfAnUnusedGroupGoAlsoUnderANewController(t *testing.T) {
 	}
 }
 
-func TestShareGroupWithoutLagGoesOnAtTheEnd(t *testing.T) {
+func TestShareGroupWithoutLagResumesAtLogEnd(t *testing.T) {
 	r := newFixture(t, nil)
 	r.offer(kmsg.DescribeShareGroupOffsets, 1)
 	for lag, want := range map[int64]int64{0: 5, 1: 2, -1: 2} {

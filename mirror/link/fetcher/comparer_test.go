@@ -32,7 +32,7 @@ func (r fixture) stallComparison() (undo func()) {
 	return undo
 }
 
-func TestComparisonFindsABrokerAtANewAddress(t *testing.T) {
+func TestKeyComparisonFindsBrokerAtNewAddress(t *testing.T) {
 	r := newFixture(t, nil, func(st *linktest.State) { st.Topics["t"].Partitions[0].Leader = 1 })
 	undo := r.stallComparison()
 	testkit.Eventually(t, "a suspicion", func() bool { return mirror.StaleKeyRiskOf(r.StoredPartition("t", 0)).Unchecked })
@@ -41,7 +41,7 @@ func TestComparisonFindsABrokerAtANewAddress(t *testing.T) {
 	testkit.Eventually(t, "the suspicion to end", func() bool { return r.StoredPartition("t", 0) == metadata.MirrorPartition{} })
 }
 
-func TestSuspicionOutlivesAPauseAndEndsWithTheComparison(t *testing.T) {
+func TestStaleKeyRiskSurvivesPauseAndIsClearedByComparison(t *testing.T) {
 	r := newFixture(t, nil, nil)
 	undo := r.stallComparison()
 	for _, change := range []func(mirror.Target) (mirror.Action, error){mirror.Target.Pause, mirror.Target.Resume} {
@@ -72,7 +72,7 @@ func TestTrimPastUncopiedRecordsOfATopicThatOnlyTheSourceCompacts(t *testing.T) 
 	})
 }
 
-func TestRecordsThatTheSourceHoldsBackAreNotTakenForAGap(t *testing.T) {
+func TestRecordsHeldBackBySourceAreNotTreatedAsGap(t *testing.T) {
 	r := newFixture(t, nil, func(st *linktest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
 	probes := 0
 	linktest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
@@ -94,7 +94,7 @@ func TestRecordsThatTheSourceHoldsBackAreNotTakenForAGap(t *testing.T) {
 	}
 }
 
-func TestSlowTieredStorageOfTheSourceIsNotTakenForAGap(t *testing.T) {
+func TestSlowTieredReadAtSourceIsNotTreatedAsGap(t *testing.T) {
 	r := newFixture(t, nil, func(st *linktest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
 	linktest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
 		for _, topic := range resp.Topics {
@@ -118,7 +118,7 @@ func TestSlowTieredStorageOfTheSourceIsNotTakenForAGap(t *testing.T) {
 	r.wantEnd(3)
 }
 
-func TestEmptyAnswersOfAnOverloadedSourceAreNotTakenForAGap(t *testing.T) {
+func TestEmptyResponsesOfOverloadedSourceAreNotTreatedAsGap(t *testing.T) {
 	r := newFixture(t, nil, func(st *linktest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
 	undo := linktest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
 		for _, topic := range resp.Topics {

@@ -106,7 +106,7 @@ func TestBatchesArriveUnchangedFromEachLeader(t *testing.T) {
 	}
 }
 
-func TestIdlePartitionsAreLeftOutOfFetchesAndStayCurrent(t *testing.T) {
+func TestIdlePartitionsAreOmittedFromFetchesAndStayCaughtUp(t *testing.T) {
 	r := newFixture(t, nil, nil)
 	linktest.AwaitRequests[*kmsg.FetchRequest](r.source, 3)
 	before := r.Progress("t", 0).RespondedAt
@@ -134,7 +134,7 @@ func TestSourceWithoutTopicIDsIsFetchedByName(t *testing.T) {
 	}
 }
 
-func TestCopyFollowsElectionsAtTheSource(t *testing.T) {
+func TestFetcherFollowsLeaderElectionsAtSource(t *testing.T) {
 	r := newFixture(t, nil, nil)
 	r.edit(func(p *linktest.Partition) { p.Elect(-1) })
 	r.awaitProblem("no leader")
@@ -147,7 +147,7 @@ func TestCopyFollowsElectionsAtTheSource(t *testing.T) {
 	}
 }
 
-func TestDeposedLeaderThatGoesOnAnsweringIsLeft(t *testing.T) {
+func TestFetcherLeavesDeposedLeaderThatStillResponds(t *testing.T) {
 	r := newFixture(t, nil, nil)
 	linktest.Intercept(r.source, func(broker int32, resp *kmsg.FetchResponse) {
 		if broker == 0 {
@@ -158,7 +158,7 @@ func TestDeposedLeaderThatGoesOnAnsweringIsLeft(t *testing.T) {
 	r.AwaitCopied("t", 0, 4)
 }
 
-func TestFailingPartitionHoldsUpNoOther(t *testing.T) {
+func TestFailingPartitionDoesNotBlockOthers(t *testing.T) {
 	r := newFixture(t, nil, secondTopic)
 	r.edit(func(p *linktest.Partition) { p.Err = kerr.KafkaStorageError; p.Write("d") })
 	r.awaitProblem("KAFKA_STORAGE_ERROR")
@@ -184,7 +184,7 @@ func TestUncleanElectionFailsThePartition(t *testing.T) {
 	r.wantFailure(metadata.MirrorDiverged, 2, false)
 }
 
-func TestSourceThatEndsBelowTheCopyFailsThePartition(t *testing.T) {
+func TestSourceLogShorterThanLocalLogFailsPartition(t *testing.T) {
 	r := newFixture(t, nil, nil)
 	r.edit(func(p *linktest.Partition) { p.Truncate(1) })
 	r.wantFailure(metadata.MirrorDiverged, 1, false)
@@ -198,7 +198,7 @@ func TestRecordsReplacedDuringAnOutageFailThePartition(t *testing.T) {
 	r.wantFailure(metadata.MirrorDiverged, 0, true)
 }
 
-func TestCopyGoesOnAfterAnOutage(t *testing.T) {
+func TestMirroringResumesAfterSourceOutage(t *testing.T) {
 	r := newFixture(t, nil, nil)
 	r.source.SetDown(true)
 	r.source.Write("t", 0, "d")
@@ -229,13 +229,13 @@ func TestLogStartFollowsAfterTheDeleteDelay(t *testing.T) {
 	testkit.Eventually(t, "the log start to move", func() bool { return r.Progress("t", 0).Start == 2 })
 }
 
-func TestCompactedEndOfTheSourceIsFilled(t *testing.T) {
+func TestCompactedTailOfSourceIsCoveredByFiller(t *testing.T) {
 	r := newFixture(t, nil, func(st *linktest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
 	r.edit(func(p *linktest.Partition) { p.End = 7 }) // the offsets from 3 on have no batch
 	r.AwaitCopied("t", 0, 7)
 }
 
-func TestThrottledResponsesDoNotCountAsAnswers(t *testing.T) {
+func TestThrottledResponsesDoNotResetTimeLag(t *testing.T) {
 	r := newFixture(t, nil, nil)
 	linktest.Intercept(r.source, func(_ int32, resp *kmsg.ListOffsetsResponse) { resp.Topics = nil }) // nor do these
 	undo := linktest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
@@ -285,13 +285,13 @@ func TestNothingIsCopiedFromAnotherCluster(t *testing.T) {
 	r.wantEnd(3)
 }
 
-func TestTopicCreatedAgainFailsThePartition(t *testing.T) {
+func TestRecreatedSourceTopicFailsPartition(t *testing.T) {
 	r := newFixture(t, nil, nil)
 	r.source.WithState(func(st *linktest.State) { st.AddTopic("t", 1).Partitions[0].Write("w", "x", "y", "z") })
 	r.wantFailure(metadata.MirrorTopicGone, 0, true)
 }
 
-func TestStaleMetadataWithoutTheTopicFailsNothing(t *testing.T) {
+func TestStaleMetadataWithoutTopicDoesNotFailPartition(t *testing.T) {
 	r := newFixture(t, nil, nil)
 	stale := 2 // the first takes the partition from its session, the second begins the grace period
 	linktest.Intercept(r.source, func(_ int32, resp *kmsg.MetadataResponse) {
@@ -340,7 +340,7 @@ func (r fixture) wantLag(topic string, want int64) {
 	}
 }
 
-func TestLagStaysTrueUnderTheRateLimit(t *testing.T) {
+func TestLagStaysAccurateUnderRateLimit(t *testing.T) {
 	r := newFixture(t, map[string]string{"mirror.replication.throttled.rate": "1000"}, secondTopic)
 	r.AwaitCopied("u", 0, 0)
 	r.source.Write("t", 0, strings.Repeat("x", 900_000)) // uses up the rate of 15 minutes
@@ -360,7 +360,7 @@ func TestLagStaysTrueUnderTheRateLimit(t *testing.T) {
 	r.wantLag("u", 2)
 }
 
-func TestLagStaysTrueUnderTheSourcesQuota(t *testing.T) {
+func TestLagStaysAccurateUnderSourceQuota(t *testing.T) {
 	r := newFixture(t, nil, nil)
 	var throttled atomic.Bool
 	linktest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {

@@ -24,7 +24,7 @@ func lasting(f health.Finding, d time.Duration) health.Finding {
 	return f
 }
 
-func TestWhatLastsIsToldOnceAndSoIsItsEnd(t *testing.T) {
+func TestLastingFindingFiresOnceAndResolvesOnce(t *testing.T) {
 	s, info := newSimCluster(t, 3), health.Finding{ID: "two-replicas", Severity: health.Info}
 	s.run(50*time.Second, disk, down, info)
 	s.wantShown()
@@ -41,20 +41,20 @@ func TestWhatLastsIsToldOnceAndSoIsItsEnd(t *testing.T) {
 	}
 }
 
-func TestAClusterWithoutNewsSendsNothingBetweenBrokers(t *testing.T) {
+func TestIdleClusterExchangesNoAlertState(t *testing.T) {
 	s := newSimCluster(t, 3)
 	s.run(3*time.Minute, down, effect(behind, down))
 	s.between = func(*broker) { t.Fatal("an exchange") }
 	s.run(time.Hour, down, effect(behind, down))
 }
 
-func TestTheTimeThatAFindingKnowsOfCounts(t *testing.T) {
+func TestFindingsOwnDurationCountsTowardAlertDelay(t *testing.T) {
 	s := newSimCluster(t, 1)
 	s.run(10*time.Second, lasting(rejected, time.Minute))
 	s.wantShown("began app")
 }
 
-func TestWithoutADelayAllIsToldAtOnce(t *testing.T) {
+func TestZeroDelayFiresImmediately(t *testing.T) {
 	s := newSimCluster(t, 1)
 	s.after = 0
 	s.restart(s.brokers[0])
@@ -65,7 +65,7 @@ func TestWithoutADelayAllIsToldAtOnce(t *testing.T) {
 	}
 }
 
-func TestAWarningIsToldAgainOnlyWhenItFirstTurnsCritical(t *testing.T) {
+func TestWarningFiresAgainOnlyOnFirstEscalationToCritical(t *testing.T) {
 	s, f := newSimCluster(t, 1), disk
 	for _, f.Severity = range []health.Severity{
 		health.Info, health.Warning, health.Critical, health.Warning, health.Critical, health.Info,
@@ -77,7 +77,7 @@ func TestAWarningIsToldAgainOnlyWhenItFirstTurnsCritical(t *testing.T) {
 	}
 }
 
-func TestWhatCouldNotBeCheckedDoesNotEnd(t *testing.T) {
+func TestUncheckedFindingDoesNotResolve(t *testing.T) {
 	s := newSimCluster(t, 1)
 	s.run(2*time.Minute, disk)
 	s.result.Err = errors.New("timed out")
@@ -88,7 +88,7 @@ func TestWhatCouldNotBeCheckedDoesNotEnd(t *testing.T) {
 	s.wantShown("ended the cluster")
 }
 
-func TestEffectsAreNoIncidentUnlessTheyStay(t *testing.T) {
+func TestEffectsFireOnlyIfTheyOutlastTheirCause(t *testing.T) {
 	s, app := newSimCluster(t, 3), lasting(rejected, 3*time.Minute)
 	s.run(2*time.Minute, down, effect(behind, down))
 	s.run(time.Minute, down, effect(behind, down), effect(app, down))
@@ -101,7 +101,7 @@ func TestEffectsAreNoIncidentUnlessTheyStay(t *testing.T) {
 	s.wantShown("began orders")
 }
 
-func TestRefusalsAreToldIfNoneOfTheirCausesLasts(t *testing.T) {
+func TestRejectedRequestsFireIfNoCauseLastsLongEnough(t *testing.T) {
 	s := newSimCluster(t, 3)
 	for i := range 2 {
 		cause := warning("broker-down", fmt.Sprint("broker ", i))
@@ -110,7 +110,7 @@ func TestRefusalsAreToldIfNoneOfTheirCausesLasts(t *testing.T) {
 	s.wantShown("began app")
 }
 
-func TestARollingRestartIsNoIncident(t *testing.T) {
+func TestRollingRestartFiresNoAlert(t *testing.T) {
 	for _, downFor := range []time.Duration{0, 40 * time.Second} {
 		s := newSimCluster(t, 5)
 		for i := range 15 {
@@ -123,7 +123,7 @@ func TestARollingRestartIsNoIncident(t *testing.T) {
 	}
 }
 
-func TestShortRestartsOfOneBrokerAreToldOnlyIfTheyGoOn(t *testing.T) {
+func TestShortRestartsOfOneBrokerFireOnlyIfTheyContinue(t *testing.T) {
 	s := newSimCluster(t, 3)
 	for i := range 9 {
 		s.run(40*time.Second, down)
@@ -135,7 +135,7 @@ func TestShortRestartsOfOneBrokerAreToldOnlyIfTheyGoOn(t *testing.T) {
 	s.wantShown("began broker 2")
 }
 
-func TestRestartsHideNothingElse(t *testing.T) {
+func TestRestartsDoNotSuppressUnrelatedAlerts(t *testing.T) {
 	s := newSimCluster(t, 3)
 	for i := range 6 {
 		s.restart(s.brokers[i%3])
@@ -149,7 +149,7 @@ func TestRestartsHideNothingElse(t *testing.T) {
 	s.wantShown("began orders")
 }
 
-func TestFlappingIsNeitherSilentNorAFlood(t *testing.T) {
+func TestFlappingFindingFiresWithoutFlooding(t *testing.T) {
 	for _, c := range [][2]time.Duration{{10, 10}, {10, 50}, {40, 120}, {120, 120}, {90, 900}} {
 		s, on, off := newSimCluster(t, 1), c[0]*time.Second, c[1]*time.Second
 		for range 6 * time.Hour / (on + off) {
@@ -163,7 +163,7 @@ func TestFlappingIsNeitherSilentNorAFlood(t *testing.T) {
 	}
 }
 
-func TestManyEqualFindingsAreOneShortMessage(t *testing.T) {
+func TestManySimilarFindingsAreGroupedInOneMessage(t *testing.T) {
 	s := newSimCluster(t, 1)
 	var found []health.Finding
 	for i := range 2000 {
@@ -176,7 +176,7 @@ func TestManyEqualFindingsAreOneShortMessage(t *testing.T) {
 	}
 }
 
-func TestAnAddressThatIsSetLaterGetsOnlyWhatIsOpen(t *testing.T) {
+func TestWebhookConfiguredLaterGetsOnlyOpenAlerts(t *testing.T) {
 	s := newSimCluster(t, 1)
 	b := s.brokers[0]
 	b.noWebhook = true
@@ -192,7 +192,7 @@ func TestAnAddressThatIsSetLaterGetsOnlyWhatIsOpen(t *testing.T) {
 	s.wantShown("began disk")
 }
 
-func TestRefusalsOfALostQuorumAreNoNewsWhenItIsBack(t *testing.T) {
+func TestRejectionsDuringQuorumLossDoNotFireAfterRecovery(t *testing.T) {
 	var c health.Cluster
 	c.Brokers = []private.Broker{{State: "alive"}}
 	c.Nodes = map[int32]private.Node{0: {Refusals: &private.ClientErrors{Lasting: []private.ErrorStreak{
@@ -209,7 +209,7 @@ func TestRefusalsOfALostQuorumAreNoNewsWhenItIsBack(t *testing.T) {
 	s.wantShown("began group g")
 }
 
-func TestRareRefusalsDoNotEndWithTheirCount(t *testing.T) {
+func TestAlertOnRareRejectionsSurvivesCounterReset(t *testing.T) {
 	s, rare := newSimCluster(t, 1), lasting(rejected, 3*time.Minute)
 	rare.Pause = 45 * time.Second
 	s.run(time.Minute, rare)
@@ -220,7 +220,7 @@ func TestRareRefusalsDoNotEndWithTheirCount(t *testing.T) {
 	s.wantShown("ended app")
 }
 
-func TestDeniedRequestsStayOutOfTheHistory(t *testing.T) {
+func TestDeniedRequestsAreNotRecordedInEventHistory(t *testing.T) {
 	s := newSimCluster(t, 1)
 	s.run(time.Hour, health.Finding{ID: "requests-denied", Severity: health.Info})
 	s.wantShown()

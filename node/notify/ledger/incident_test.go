@@ -21,7 +21,7 @@ func ofGroup(id string) health.Finding {
 	return f
 }
 
-func TestAChangeOfIDSeverityOrBrokersIsNoEnd(t *testing.T) {
+func TestChangeOfIDSeverityOrBrokersDoesNotResolveAlert(t *testing.T) {
 	for _, c := range []struct {
 		first, then health.Finding
 		want        []string
@@ -49,7 +49,7 @@ func TestAChangeOfIDSeverityOrBrokersIsNoEnd(t *testing.T) {
 	}
 }
 
-func TestAWellFilledDiskIsToldEachTimeThatItRunsFull(t *testing.T) {
+func TestNearlyFullDiskFiresEachTimeItFillsUp(t *testing.T) {
 	s := newSimCluster(t, 1)
 	for range 2 {
 		s.run(time.Hour, disk)
@@ -58,7 +58,7 @@ func TestAWellFilledDiskIsToldEachTimeThatItRunsFull(t *testing.T) {
 	s.wantShown("began disk", "began a,b", "began a,b")
 }
 
-func TestAcceptingIsNoEndAndHidesNothingElse(t *testing.T) {
+func TestSilencingDoesNotResolveOrHideOtherAlerts(t *testing.T) {
 	s, accepted := newSimCluster(t, 1), disk
 	accepted.Accepted = true
 	s.run(2*time.Minute, disk)
@@ -73,7 +73,7 @@ func TestAcceptingIsNoEndAndHidesNothingElse(t *testing.T) {
 	s.wantShown("began disk")
 }
 
-func TestABookWithAnEntryForEachFindingIsContinued(t *testing.T) {
+func TestAlertTableOfOlderReleaseIsUpgraded(t *testing.T) {
 	s, found := newSimCluster(t, 1), []health.Finding{critical("dir-full", "a"), critical("dir-full", "b"), rejected}
 	b := &s.brokers[0].state.Book
 	for _, f := range found {
@@ -86,7 +86,7 @@ func TestABookWithAnEntryForEachFindingIsContinued(t *testing.T) {
 	s.wantShown("ended a,b,app")
 }
 
-func TestATextSuitsAPhone(t *testing.T) {
+func TestMessageTextSuitsPhoneNotification(t *testing.T) {
 	s, stopped := newSimCluster(t, 1), ofGroup("group-stopped")
 	stopped.Fix = "`kctl group delete g --yes`"
 	s.run(10*time.Minute, stopped, disk)
@@ -104,7 +104,7 @@ func TestATextSuitsAPhone(t *testing.T) {
 	}
 }
 
-func TestALongTextKeepsTheCommandsOfItsFirstFinding(t *testing.T) {
+func TestLongMessageKeepsCommandsOfFirstFinding(t *testing.T) {
 	s, long := newSimCluster(t, 1), strings.Repeat("x", 900)
 	var found []health.Finding
 	for i := range 30 {

@@ -126,7 +126,7 @@ func TestOnlyACrashRepeatsAMessageAndNoneIsLost(t *testing.T) {
 	}
 }
 
-func TestAControllerWaitsForAMajorityButNotForEver(t *testing.T) {
+func TestControllerWaitsForMajorityUntilTimeout(t *testing.T) {
 	s, app := newSimCluster(t, 3), lasting(rejected, time.Minute)
 	s.brokers[0].cutOff = true
 	s.run(20*time.Second, app)
@@ -135,7 +135,7 @@ func TestAControllerWaitsForAMajorityButNotForEver(t *testing.T) {
 	s.wantShown("began app")
 }
 
-func TestALostQuorumIsToldOnceAndSoIsItsEnd(t *testing.T) {
+func TestQuorumLossFiresOnceAndResolvesOnce(t *testing.T) {
 	for name, meanwhile := range map[string]func(*simCluster){
 		"nothing else":            func(*simCluster) {},
 		"the first survivor dies": func(s *simCluster) { s.crash(s.brokers[3]) },
@@ -174,7 +174,7 @@ func TestALostQuorumIsToldOnceAndSoIsItsEnd(t *testing.T) {
 	}
 }
 
-func TestALostQuorumEndsTogetherWithItsCause(t *testing.T) {
+func TestQuorumLossResolvesTogetherWithItsCause(t *testing.T) {
 	s := newSimCluster(t, 3)
 	s.run(2*time.Minute, down)
 	s.controller = nobody
@@ -186,7 +186,7 @@ func TestALostQuorumEndsTogetherWithItsCause(t *testing.T) {
 	s.wantShown("began broker 2", "began the cluster", "ended broker 2,the cluster")
 }
 
-func TestASurvivorWithTheAddressSpeaks(t *testing.T) {
+func TestSurvivingBrokerWithWebhookReportsOutage(t *testing.T) {
 	s := newSimCluster(t, 5)
 	s.brokers[0].noWebhook = true
 	s.restart(s.brokers[0])
@@ -197,7 +197,7 @@ func TestASurvivorWithTheAddressSpeaks(t *testing.T) {
 	s.wantShown("began the cluster")
 }
 
-func TestABrokerWhosePeersHaveAControllerIsSilent(t *testing.T) {
+func TestBrokerReportsNoOutageIfPeersHaveController(t *testing.T) {
 	s := newSimCluster(t, 3)
 	s.controller = 1
 	s.run(time.Minute)
@@ -209,7 +209,7 @@ func TestABrokerWhosePeersHaveAControllerIsSilent(t *testing.T) {
 	}
 }
 
-func TestDamagedAndForeignStatesAreRefused(t *testing.T) {
+func TestCorruptAndForeignStatesAreRejected(t *testing.T) {
 	for _, state := range []string{``, `{"Clu`, `{"ClusterID":"other"}`, `{"ClusterID":"id","Book":{"Entries":[null]}}`} {
 		if New(Options{ClusterID: "id"}).Merge([]byte(state)) == nil {
 			t.Errorf("%s is taken", state)

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/ops/health"
 )
 
-func TestTheRateAndTheQueueMergeButLoseNothing(t *testing.T) {
+func TestRateLimitAndFullOutboxMergeAlertsWithoutLoss(t *testing.T) {
 	for outcome, most := range map[Outcome]int{Delivered: 36, Failed: maxOutbox + 3, Rejected: maxOutbox + 3} {
 		s := newSimCluster(t, 1)
 		s.webhookResponds(outcome)
@@ -25,7 +25,7 @@ func TestTheRateAndTheQueueMergeButLoseNothing(t *testing.T) {
 	}
 }
 
-func TestARefusedMessageBlocksNoOther(t *testing.T) {
+func TestRejectedMessageDoesNotBlockOthers(t *testing.T) {
 	for word, want := range map[string][]string{
 		"poison":          {"began disk", "began ", "began broker 2"},
 		"clients-refused": {"began disk", "began broker 2"},
@@ -47,7 +47,7 @@ func TestARefusedMessageBlocksNoOther(t *testing.T) {
 	}
 }
 
-func TestNamesMeanNothingToAChat(t *testing.T) {
+func TestChatMarkupInNamesIsSanitized(t *testing.T) {
 	const name = "```\n@channel <!here> <@U1> <users/all> &#64;all [a](https://a.test) \u202e\u2028\xff *b* `````"
 	for _, n := range []int{1, 5, 60} {
 		s := newSimCluster(t, 1)

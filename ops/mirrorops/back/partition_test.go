@@ -146,7 +146,7 @@ func (w *fakeSource) script(t *testing.T) string {
 	return strings.Join(words, " ")
 }
 
-func TestKilledTwiceAtAnyStepEachRecordArrivesOnce(t *testing.T) {
+func TestEachRecordArrivesOnceAfterTwoKillsAtAnyStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := rawlogtest.New(local)
 		for first := range 16 {
@@ -189,7 +189,7 @@ func TestResumesFromAReplicaThatIsCompactedDifferently(t *testing.T) {
 }
 
 // A foreign write at the source, an open transaction or a group with members stops `back`.
-func TestForeignWriteStopsIt(t *testing.T) {
+func TestFailbackStopsIfAnotherProducerWritesToTheSource(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := rawlogtest.New(local)
 		for steps := range 16 {
@@ -214,7 +214,7 @@ func TestForeignWriteStopsIt(t *testing.T) {
 	})
 }
 
-func TestSourceThatLostRecordsStopsIt(t *testing.T) {
+func TestFailbackStopsIfTheSourceHasLostRecords(t *testing.T) {
 	w := newFakeSource()
 	w.End--
 	if _, err := w.run(t, rawlogtest.New(local)); err == nil || !strings.Contains(err.Error(), "has lost records") {
@@ -222,7 +222,7 @@ func TestSourceThatLostRecordsStopsIt(t *testing.T) {
 	}
 }
 
-func TestSourceThatDeletesTheRecordsAtOnce(t *testing.T) {
+func TestFailbackToASourceThatDeletesRecordsImmediately(t *testing.T) {
 	log := rawlogtest.New(local)
 	w := newFakeSource()
 	w.forgets = true
@@ -234,7 +234,7 @@ func TestSourceThatDeletesTheRecordsAtOnce(t *testing.T) {
 	}
 }
 
-func TestGroupOffsetsAreCounted(t *testing.T) {
+func TestGroupOffsetsAreTranslatedByCountingRecords(t *testing.T) {
 	wanted := map[int64]int64{1: 1, 2: 2, 3: 3, 5: 3, 6: 4, 7: 5, 8: 5, 9: 6, 12: 9, 13: 10, 99: 10}
 	var offsets []int64
 	for o := range wanted {

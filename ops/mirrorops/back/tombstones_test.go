@@ -32,7 +32,7 @@ func (w *fakeSource) runCompacted(t *testing.T, log *rawlogtest.Log) (*Partition
 	return p, err
 }
 
-func TestRemovedTombstonesAreMadeAgain(t *testing.T) {
+func TestTombstonesRemovedByCompactionAreRecreated(t *testing.T) {
 	for script, want := range map[string]string{
 		withoutTombstones:      "a=1 b=1 x c=1 y d=1",
 		". y=0 a=1 .":          "a=1 x",
@@ -47,7 +47,7 @@ func TestRemovedTombstonesAreMadeAgain(t *testing.T) {
 	}
 }
 
-func TestAKeyThatATrimHasRemovedGetsNoTombstone(t *testing.T) {
+func TestTrimmedKeyGetsNoTombstone(t *testing.T) {
 	w, log := newFakeSource(), rawlogtest.New("x=0 . . a=1")
 	log.Start = 1
 	if _, err := w.runCompacted(t, log); err != nil || w.script(t) != copied+" y a=1" {
@@ -55,7 +55,7 @@ func TestAKeyThatATrimHasRemovedGetsNoTombstone(t *testing.T) {
 	}
 }
 
-func TestKilledAtAnyStepEachDeletedKeyIsDeletedAndNoGroupSkips(t *testing.T) {
+func TestKillAtAnyStepLosesNoTombstoneAndSkipsNoRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := rawlogtest.New(withoutTombstones)
 		for steps := range 14 {
@@ -76,7 +76,7 @@ func TestKilledAtAnyStepEachDeletedKeyIsDeletedAndNoGroupSkips(t *testing.T) {
 	})
 }
 
-func TestGroupOffsetsCountTheTombstonesThatWereMadeAgain(t *testing.T) {
+func TestOffsetTranslationCountsRecreatedTombstones(t *testing.T) {
 	p, err := newFakeSource().runCompacted(t, rawlogtest.New(". y=0 a=1 . . b=1 . c=1")) // sent: a x b c
 	if err != nil {
 		t.Fatal(err)
@@ -88,7 +88,7 @@ func TestGroupOffsetsCountTheTombstonesThatWereMadeAgain(t *testing.T) {
 	}
 }
 
-func TestKeysAreNamedIfAnEarlierRunHasLeftNoOffsetForThem(t *testing.T) {
+func TestKeysAreReportedIfNoOffsetIsLeftForTheirTombstones(t *testing.T) {
 	w, log := newFakeSource(), rawlogtest.New(". y=0 . a=1")
 	w.mustRun(t, log) // it compares no keys, like an earlier release
 	if _, err := w.runCompacted(t, log); err == nil || !strings.Contains(err.Error(), `["x"]`) {
@@ -99,7 +99,7 @@ func TestKeysAreNamedIfAnEarlierRunHasLeftNoOffsetForThem(t *testing.T) {
 	}
 }
 
-func TestTheLastMarkSaysWhereTheSourceEnds(t *testing.T) {
+func TestFinalProgressMarkRecordsTheSourceEndOffset(t *testing.T) {
 	w, log := newFakeSource(), rawlogtest.New(copied+" +a=1 commit b=1")
 	for _, more := range []string{"", "+c=1 commit d=1", ""} {
 		if _, err := w.runCompacted(t, log.Write(more)); err != nil || w.mark.Source+w.mark.To-w.mark.From != w.End {

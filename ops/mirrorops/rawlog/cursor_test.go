@@ -15,7 +15,7 @@ import (
 )
 
 // A mirror converts old formats. verify must read the original as the broker reads it.
-func TestOldFormatsReadLikeTheirCopies(t *testing.T) {
+func TestLegacyMessagesDecodeLikeTheirConvertedBatches(t *testing.T) {
 	files, err := filepath.Glob("../../../protocol/batch/testdata/clients/java-v[01]-*-20.bin")
 	if err != nil || len(files) != 8 {
 		t.Fatal(files, err)

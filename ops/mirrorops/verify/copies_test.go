@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestCopyIsAwaitedUntilClientsSeeItsPartitions(t *testing.T) {
+func TestMirrorTopicIsAwaitedUntilClientsSeeItsPartitions(t *testing.T) {
 	var j Job
 	j.Mirror.Topics = []private.MirrorTopic{
 		{Name: "t", State: private.StateMirroring, PartitionCount: 2}, {Name: "gone", State: private.StateFailed, PartitionCount: 1},

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/mirror/link/remote"
 )
 
-func TestFinishedJobsAreChangesAndUnknownsAreNot(t *testing.T) {
+func TestProcessedShareRecordsAreChangesAndErrorsAreUnknown(t *testing.T) {
 	workers, unread := remote.NewGroup("workers", true), remote.NewGroup("unread", true)
 	workers.Finished, unread.Err = map[string]int64{"jobs": 3, "drained": 0, "no-lag": -1}, io.EOF
 	found := append(processedRecordFindings([]*remote.Group{workers, unread}), missingPermission("the ACLs", "Describe"))

@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestFindingsAboutAnOffset(t *testing.T) {
+func TestGroupOffsetFindings(t *testing.T) {
 	const none, adoptedAt = -1, 1000
 	byMirror := func(at int64) private.GroupLag {
 		return private.GroupLag{Committed: at, CommittedMs: 2000, End: 100, Mirrored: new(true)}
@@ -76,7 +76,7 @@ func TestFindingsAboutAnOffset(t *testing.T) {
 	}
 }
 
-func TestOnlyWhatDiffersInEveryLookIsReported(t *testing.T) {
+func TestOnlyPersistentDifferencesAreReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		deadline, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
@@ -98,7 +98,7 @@ func TestOnlyWhatDiffersInEveryLookIsReported(t *testing.T) {
 	})
 }
 
-func TestLookThatFailsInPartHidesNoDifference(t *testing.T) {
+func TestPartiallyFailedComparisonHidesNoDifference(t *testing.T) {
 	over := make(chan struct{})
 	close(over)
 	differs, unread := finding{private.FindingDiffers.Finding("offset"), "offset"}, failureFinding("g", kerr.NotCoordinator)

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/ops/mirrorops/rawlog/rawlogtest"
 )
 
-func TestWhatLiesBelowTheStartOfALog(t *testing.T) {
+func TestDifferencesBelowTheLogStartOffset(t *testing.T) {
 	const six = "a=1 b=1 c=1 d=1 e=1 f=1"
 	sourceFrom := func(start int64) func(logs) { return func(l logs) { l.source.Start = start } }
 	keepsBytes := func(batches int) func(logs) {
@@ -77,7 +77,7 @@ func TestRecordsMayExpireWhileTheLogsAreCompared(t *testing.T) {
 	}
 }
 
-func TestOnlyTheRetentionOfBothSidesExplainsALaterStart(t *testing.T) {
+func TestCommonRetentionIsTheLongerOfBothClusters(t *testing.T) {
 	side := func(policy, ms, bytes string) map[string]ops.ConfigRow {
 		return map[string]ops.ConfigRow{
 			"cleanup.policy": {Value: &policy}, "retention.ms": {Value: &ms}, "retention.bytes": {Value: &bytes},

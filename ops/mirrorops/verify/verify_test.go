@@ -48,7 +48,7 @@ func once(l *rawlogtest.Log, at int64, change func()) {
 
 // `verify` calls nothing equal that it did not compare, while both sides are written, trimmed and
 // compacted.
-func TestVerdicts(t *testing.T) {
+func TestPartitionComparisonOutcomes(t *testing.T) {
 	compacted := func(l logs) { l.pair.Compacted = true }
 	const six = "a=1 b=1 c=1 d=1 e=1 f=1"
 	for _, c := range []struct {
@@ -141,7 +141,7 @@ func TestTimestampsAndHeadersAreCompared(t *testing.T) {
 	}
 }
 
-func TestManyKeysTakeSeveralPassesAndNoneIsLeftOut(t *testing.T) {
+func TestAllKeysAreComparedInSeveralPasses(t *testing.T) {
 	var source, copied strings.Builder
 	for i := range 30 {
 		fmt.Fprintf(&source, "lost%d=1 gone%d=1 gone%d ", i, i, i)

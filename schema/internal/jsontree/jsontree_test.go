@@ -25,7 +25,7 @@ func TestPrint(t *testing.T) {
 	}
 }
 
-func TestErrorsNameThePlace(t *testing.T) {
+func TestSyntaxErrorsIncludePosition(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                        "unexpected end",
 		"{\n \"é\": 1,\n}":        "line 3, column 1",

@@ -42,7 +42,7 @@ func TestRegisterAndRead(t *testing.T) {
 	}
 }
 
-func TestBadCallsAreRefusedAndWriteNothing(t *testing.T) {
+func TestInvalidRequestsAreRejectedAndWriteNothing(t *testing.T) {
 	r := newRegistry(t)
 	r.register("a", v1, 1, 1)
 	for line, want := range map[string]string{
@@ -93,7 +93,7 @@ func TestBadCallsAreRefusedAndWriteNothing(t *testing.T) {
 	}
 }
 
-func TestTheSameSchemaHasOneID(t *testing.T) {
+func TestEqualSchemasShareOneID(t *testing.T) {
 	r := newRegistry(t)
 	r.register("a", proto("message M { int32 a = 1; int32 b = 2; }"), 1, 1)
 	r.register("a", proto("/* why */ message M {int32 a=1; int32 b=2;}"), 1, 1)
@@ -136,7 +136,7 @@ func TestReferences(t *testing.T) {
 	r.want("GET /schemas/ids/3/schema?format=resolved", expanded)
 }
 
-func TestLevels(t *testing.T) {
+func TestCompatibilityLevels(t *testing.T) {
 	for level, want := range map[string][3]bool{
 		// Whether it takes a required field, a removal, and a type that conflicts with version 1.
 		"BACKWARD": {false, true, true}, "BACKWARD_TRANSITIVE": {false, true, false},
@@ -159,7 +159,7 @@ func TestLevels(t *testing.T) {
 	}
 }
 
-func TestARefusalNamesTheRuleTheFieldAndTheVersion(t *testing.T) {
+func TestIncompatibilityErrorIncludesRuleFieldAndVersion(t *testing.T) {
 	r := newRegistry(t)
 	r.register("s", v1, 1, 1)
 	r.register("s", v2, 2, 2)
@@ -193,7 +193,7 @@ func TestMetadataAndRulesAreInherited(t *testing.T) {
 	r.want("GET /schemas/ids/4", `…"metadata":{"properties":{"major":"2"}},"schema":…`)
 }
 
-func TestForeignDefaultRulesAreKeptAndNeverDroppedSilently(t *testing.T) {
+func TestConfluentDefaultRulesAreNeverSilentlyDropped(t *testing.T) {
 	r := newRegistry(t)
 	r.register("s", v1, 1, 1)
 	r.appendForeign(`{"keytype":"CONFIG","magic":0}`, `{"defaultRuleSet":{"domainRules":[]},"overrideRuleSet":null}`)
@@ -223,7 +223,7 @@ func TestSettingsAreInheritedFieldByField(t *testing.T) {
 	r.want("GET /subjects?deleted=true", "[]")
 }
 
-func TestAnAliasIsFollowedOnce(t *testing.T) {
+func TestAliasesAreNotResolvedRecursively(t *testing.T) {
 	r := newRegistry(t)
 	r.register("b", v1, 1, 1)
 	r.register("c", v2, 1, 2)
@@ -235,7 +235,7 @@ func TestAnAliasIsFollowedOnce(t *testing.T) {
 	r.want("GET /subjects/a/versions", "E40401")
 }
 
-func TestReadOnlyStillAnswersKnownSchemas(t *testing.T) {
+func TestReadOnlyModeReturnsAlreadyRegisteredSchemas(t *testing.T) {
 	r := newRegistry(t)
 	r.register("s", v1, 1, 1)
 	r.want(`PUT /mode {"mode":"readonly"}`, `{"mode":"READONLY"}`)
@@ -281,7 +281,7 @@ func TestImportNeverChangesAnIDOrAVersion(t *testing.T) {
 	r.register("s", body(`"bytes"`), 7, 101)
 }
 
-func TestDeletes(t *testing.T) {
+func TestSoftAndPermanentDeletes(t *testing.T) {
 	for _, twice := range []bool{false, true} {
 		r := newRegistry(t)
 		r.retryWrites = twice
@@ -334,7 +334,7 @@ func TestContexts(t *testing.T) {
 	r.want("DELETE /subjects/:.c:part", "E42206")
 }
 
-func TestOverHTTP(t *testing.T) {
+func TestServeHTTP(t *testing.T) {
 	r := newRegistry(t)
 	serve := func(method, uri, accept string, body io.Reader) *httptest.ResponseRecorder {
 		w, request := httptest.NewRecorder(), httptest.NewRequest(method, "/registry"+uri, body)

@@ -32,7 +32,7 @@ func confluentProtobufCases(t *testing.T) (all []reprintedSchema) {
 
 const asProtobuf = `"schemaType":"PROTOBUF"`
 
-func TestProtobufFindsConfluentsPrint(t *testing.T) {
+func TestProtobufLookupMatchesConfluentStoredText(t *testing.T) {
 	for _, p := range confluentProtobufCases(t) {
 		t.Run(fmt.Sprint(p.Why, " ", p.Normalize), func(t *testing.T) {
 			r, subject := newRegistry(t), fmt.Sprint("s?normalize=", p.Normalize)
@@ -44,7 +44,7 @@ func TestProtobufFindsConfluentsPrint(t *testing.T) {
 	}
 }
 
-func TestEachProtobufSpellingKeepsItsImportedID(t *testing.T) {
+func TestEquivalentProtobufTextsKeepTheirImportedIDs(t *testing.T) {
 	r := newRegistry(t)
 	r.want(`PUT /mode {"mode":"IMPORT"}`, "…")
 	all := slices.DeleteFunc(confluentProtobufCases(t), func(p reprintedSchema) bool { return p.Normalize })
@@ -56,7 +56,7 @@ func TestEachProtobufSpellingKeepsItsImportedID(t *testing.T) {
 	}
 }
 
-func TestOtherPositionsGetAnotherID(t *testing.T) {
+func TestDifferentMessageIndexesGetDifferentID(t *testing.T) {
 	const entry = `repeated AEntry a = 1; message AEntry { option map_entry = true; bool key = 1; bool value = 2; }`
 	implied := proto(`message M { map<bool, bool> a = 1; message N {} }`)
 	before, after := proto(`message M {`+entry+`message N {} }`), proto(`message M { message N {}`+entry+`}`)
@@ -73,7 +73,7 @@ func TestOtherPositionsGetAnotherID(t *testing.T) {
 	r.register("java?normalize=true", before, 2, 1)
 }
 
-func TestARegistrationNamesTheMessageThatAClientMiscounts(t *testing.T) {
+func TestRegistrationWarnsOfMessageIndexMismatch(t *testing.T) {
 	const entry = `repeated AEntry a = 1; message AEntry { option map_entry = true; bool key = 1; bool value = 2; }`
 	for i, c := range [][3]string{ // the subject, the content of the message, the warning
 		{"s", `map<bool, bool> a = 1; message N {}`, "Python…M.N "},

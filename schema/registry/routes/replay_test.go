@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/schema/registry/state"
 )
 
-func TestRecordsHaveConfluentsBytes(t *testing.T) {
+func TestRecordEncodingMatchesConfluent(t *testing.T) {
 	r := newRegistry(t)
 	r.register("p", body(`"int"`), 1, 1)
 	r.register(":.c:%3C%E2%80%A8%22", body(`"long"`, refs("n", ":.:p", 1), `"metadata":{"sensitive":["x"]}`), 1, 1)
@@ -62,7 +62,7 @@ func TestAnIDIsNotReusedAfterCompaction(t *testing.T) {
 	r.want("POST /subjects/s/versions "+v3, "E42205 run out of schema ids")
 }
 
-func TestADeletedSchemaReturnsInNoSpelling(t *testing.T) {
+func TestDeletionTombstonesEveryKeyEncoding(t *testing.T) {
 	r := newRegistry(t)
 	r.appendForeignSchema("s", 1, 1, `"int"`)
 	r.appendForeign(`{"subject":"s","version":1,"magic":1,"keytype":"SCHEMA"}`, `{"id":1,"schema":"\"int\""}`)
@@ -80,7 +80,7 @@ func TestADeletedSchemaReturnsInNoSpelling(t *testing.T) {
 	r.want("GET /config", `{"compatibilityLevel":"BACKWARD"}`)
 }
 
-func TestTheFirstSchemaUnderAnIDStaysItsSchema(t *testing.T) {
+func TestFirstSchemaWinsIDConflict(t *testing.T) {
 	r := newRegistry(t)
 	r.appendForeignSchema("first", 1, 1, `"int"`)
 	r.appendForeignSchema("a-rival", 1, 1, `"string"`)
@@ -222,7 +222,7 @@ func FuzzReplay(f *testing.F) {
 }
 
 // The file has a topic that Confluent's registry wrote, with the answers that it then gave.
-func TestAnswersOfConfluentsTopic(t *testing.T) {
+func TestResponsesMatchConfluentForItsTopic(t *testing.T) {
 	text, err := os.ReadFile("testdata/schema_topic.jsonl")
 	if err != nil {
 		t.Fatal(err)

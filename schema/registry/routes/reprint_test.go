@@ -17,7 +17,7 @@ func oneField(rest string) string {
 }
 
 // The Avro cases are recorded from Java's library 1.12.1 and Confluent's normalization of 8.3.1.
-func TestASchemaIsFoundByJavasPrintOfIt(t *testing.T) {
+func TestLookupMatchesSchemaReprintedByJava(t *testing.T) {
 	const fixed, floats = "{'type':'fixed','name':'F','size':1", "{'type':'map','values':['float','null']},'default':"
 	for _, c := range [][4]string{ // format, normalize, sent, stored
 		{"JSON", "false", "{'multipleOf':1e-05}", "{'multipleOf':0.00001}"},
@@ -52,7 +52,7 @@ func TestASchemaIsFoundByJavasPrintOfIt(t *testing.T) {
 	}
 }
 
-func TestWhatJavaPrintsAlikeKeepsItsOwnID(t *testing.T) {
+func TestSchemasThatJavaPrintsIdenticallyKeepDistinctIDs(t *testing.T) {
 	r := newRegistry(t)
 	for i, rest := range []string{",'default':'x'", ",'default':'y'", ""} {
 		r.register("a?normalize=true", typed("AVRO", oneField("['null','string']"+rest)), i+1, i+1)
@@ -63,7 +63,7 @@ func TestWhatJavaPrintsAlikeKeepsItsOwnID(t *testing.T) {
 	r.register("j", typed("JSON", "{ 'minimum': 1e-05 }"), 1, 7)
 }
 
-func TestAChangeIsRefusedOrWarnedOf(t *testing.T) {
+func TestUnsafeSchemaChangeIsRejectedOrCausesWarning(t *testing.T) {
 	const (
 		passes  = `{"is_compatible":true,"messages":[]}`
 		warns   = `{"is_compatible":true,"messages":[],"warnings":["`

@@ -25,7 +25,7 @@ func TestVersionMinusOneMakesASchemaTheLatest(t *testing.T) {
 	r.want("POST /subjects/s/versions "+body(record("R"), `"version":-2`), "E42202")
 }
 
-func TestThePropertyOfTheVersionFollowsIt(t *testing.T) {
+func TestVersionPropertyTracksVersionNumber(t *testing.T) {
 	r := newRegistry(t)
 	r.retryWrites = true
 	r.register("s", body(record("R"), numbered(1)), 1, 1)
@@ -43,7 +43,7 @@ func TestThePropertyOfTheVersionFollowsIt(t *testing.T) {
 	r.want("POST /subjects/plain "+body(record("R"), numbered(2)), "E40403")
 }
 
-func TestRulesOrMetadataAloneGoToTheLatestSchema(t *testing.T) {
+func TestRulesOrMetadataWithoutSchemaAmendLatestVersion(t *testing.T) {
 	const rules = `"ruleSet":{"domainRules":[{"name":"n","kind":"TRANSFORM","mode":"WRITEREAD","type":"CEL",` +
 		`"disabled":false}]}`
 	r := newRegistry(t)
@@ -63,7 +63,7 @@ func TestRulesOrMetadataAloneGoToTheLatestSchema(t *testing.T) {
 	}
 }
 
-func TestWhatIsNotCarriedOutIsRefused(t *testing.T) {
+func TestUnsupportedParametersAreRejected(t *testing.T) {
 	r := newRegistry(t)
 	r.register("s", body(record("R"), `"schemaTagsToAdd":[],"schemaTagsToRemove":null,"propagateSchemaTags":false`), 1, 1)
 	const tags = `[{"schemaEntity":{"entityPath":"R","entityType":"sr_record"},"tags":["PII"]}]`
@@ -89,7 +89,7 @@ func TestWhatIsNotCarriedOutIsRefused(t *testing.T) {
 	}
 }
 
-func TestRareParameters(t *testing.T) {
+func TestLessCommonQueryParameters(t *testing.T) {
 	r := newRegistry(t)
 	r.register(":.c:part", v1, 1, 1)
 	r.register(":.c:whole", body(record("W", "r:R"), refs("R", "part", 1)), 1, 2)
@@ -128,7 +128,7 @@ func TestASubjectIsFoundInAnotherContext(t *testing.T) {
 	r.want("POST /subjects/s "+v2, "E40403") // its id 1 would now be read as v1
 }
 
-func TestSloppyDefaults(t *testing.T) {
+func TestValidateNewSchemasControlsInvalidDefaults(t *testing.T) {
 	r := newRegistry(t)
 	r.appendForeignSchema("s", 1, 1, record("R", "a:string=null", "n:int=0"))
 	next := body(record("R", "a:string=null", "n:int=0", "b:int=0"))

@@ -19,7 +19,7 @@ func on(op state.Operation, topic string) state.Permission {
 }
 
 // Every route has a row. The row's right alone is enough, and all other rights together are not.
-func TestEveryRouteChecksItsRight(t *testing.T) {
+func TestEveryRouteChecksItsPermission(t *testing.T) {
 	describe, configure, alter := on(state.Describe, "t"), on(state.AlterConfigs, "t"), on(state.Alter, "")
 	const level, readOnly = `{"compatibility":"NONE"}`, `{"mode":"READONLY"}`
 	type row struct {
@@ -99,7 +99,7 @@ func TestEveryRouteChecksItsRight(t *testing.T) {
 	}
 }
 
-func TestReferencedVersionsAreReadableAndNoOthers(t *testing.T) {
+func TestReferenceGrantsAccessOnlyToReferencedVersion(t *testing.T) {
 	r := newRegistry(t)
 	r.register("shared", v1, 1, 1)
 	r.register("shared", v2, 2, 2)
@@ -133,7 +133,7 @@ func TestReferencedVersionsAreReadableAndNoOthers(t *testing.T) {
 	}
 }
 
-func TestAnAliasGivesNoRight(t *testing.T) {
+func TestAliasGrantsNoPermission(t *testing.T) {
 	r := newRegistry(t)
 	r.register("secret", v1, 1, 1)
 	r.want(`PUT /config/t-key {"alias":"secret"}`, "…")
@@ -147,7 +147,7 @@ func TestAnAliasGivesNoRight(t *testing.T) {
 	}
 }
 
-func TestARefusalNamesNoTargetOfAHiddenAlias(t *testing.T) {
+func TestAccessDeniedErrorDoesNotLeakAliasTarget(t *testing.T) {
 	r := newRegistry(t)
 	r.register("secret", v1, 1, 1)
 	r.may = func(state.Permission) bool { return false }
@@ -169,7 +169,7 @@ func TestARefusalNamesNoTargetOfAHiddenAlias(t *testing.T) {
 	}
 }
 
-func TestAnEqualSchemaShowsNoCommentsOfAHiddenOne(t *testing.T) {
+func TestIDReuseDoesNotLeakCommentsOfUnreadableSchema(t *testing.T) {
 	r := newRegistry(t)
 	const message = "message M { int32 a = 1; }"
 	r.register("secret", proto("/* for the merger */ "+message), 1, 1)

@@ -62,7 +62,7 @@ func (r *testRegistry) compacted() *testRegistry {
 	return other
 }
 
-func TestOnePrincipalCannotFillTheRegistryForAll(t *testing.T) {
+func TestOnePrincipalCannotExhaustRegistryCapacity(t *testing.T) {
 	for name, change := range map[string]func(string) Change{
 		"versions": registration,
 		"configs":  func(s string) Change { return Change{Kind: SetConfig, Subject: s, Config: Config{Level: "NONE"}} },
@@ -113,7 +113,7 @@ func TestSpaceStaysChargedUntilAPermanentDeletion(t *testing.T) {
 	}
 }
 
-func TestContextsHaveALimit(t *testing.T) {
+func TestContextCountIsLimited(t *testing.T) {
 	r := &testRegistry{State: New(0)}
 	inContext := func(name string) Change { return registration(":." + name + strings.Repeat("x", 4000) + ":t") }
 	for i := 0; ; i++ {
@@ -134,7 +134,7 @@ func TestContextsHaveALimit(t *testing.T) {
 	}
 }
 
-func TestLargestSubjectsLeaveHiddenOnesOut(t *testing.T) {
+func TestLargestSubjectsOmitsUnauthorizedSubjects(t *testing.T) {
 	r := &testRegistry{State: New(0)}
 	for _, subject := range []string{"s", "secret-value", "longer", "longest"} {
 		if err := r.change("ann", registration(subject)); err != nil {

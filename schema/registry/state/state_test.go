@@ -15,7 +15,7 @@ func version(subject string, n, id int32) Record {
 	return Version{Subject: subject, Version: n, ID: id, Text: text}.record("")
 }
 
-func TestTheCacheKeepsItsLimitAndFollowsTheLog(t *testing.T) {
+func TestParseCacheIsBoundedAndDropsReplacedVersions(t *testing.T) {
 	s := New(10 * schema.Source{}.ParsedBytes())
 	for i := range int32(50) {
 		s.Apply(version("s", i+1, i+1))
@@ -34,7 +34,7 @@ func TestTheCacheKeepsItsLimitAndFollowsTheLog(t *testing.T) {
 	}
 }
 
-func TestFindFollowsAliasesAndDoesNotAllocate(t *testing.T) {
+func TestFindByFrameFollowsAliasesAndDoesNotAllocate(t *testing.T) {
 	s, alias := New(0), "s"
 	s.Apply(version("s", 1, 7), version("s", 2, 8), version("other", 1, 9),
 		subjectRecord(keyDeleteSubject, subjectValue{Subject: "s", Version: 1}, ""),
@@ -62,7 +62,7 @@ func TestFindFollowsAliasesAndDoesNotAllocate(t *testing.T) {
 }
 
 // An id moves from one version to the next, as when a deleted schema is registered again.
-func TestReadersNeverMissAnIDThatMoves(t *testing.T) {
+func TestIDStaysVisibleWhileItMovesBetweenVersions(t *testing.T) {
 	s := New(schema.MaxCacheBytes)
 	s.Apply(version("s", 1, 1))
 	var wg sync.WaitGroup
@@ -84,7 +84,7 @@ func TestReadersNeverMissAnIDThatMoves(t *testing.T) {
 	wg.Wait()
 }
 
-func FuzzSchemaValueReadsAsEncodingJSONDoes(f *testing.F) {
+func FuzzReadSchemaValueMatchesEncodingJSON(f *testing.F) {
 	for _, text := range []string{"", "a\"\\\né", "\t\u2028", `\`} {
 		metadata := &Metadata{Properties: map[string]string{"a": "", "schema": text}}
 		f.Add(Version{ID: 1, Text: text}.record("").Value)
@@ -101,7 +101,7 @@ func FuzzSchemaValueReadsAsEncodingJSONDoes(f *testing.F) {
 	})
 }
 
-func FuzzKeyReadsAsEncodingJSONDoes(f *testing.F) {
+func FuzzReadKeyMatchesEncodingJSON(f *testing.F) {
 	for _, subject := range []string{"s", "", "a\"\\\né\t😀", `","version":2`} {
 		f.Add(key{Type: keySchema, Subject: subject, Version: 1}.bytes())
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/schema"
 )
 
-func TestSampleTellsSchemaIDsFromOtherBytes(t *testing.T) {
+func TestSampleDistinguishesSchemaIDsFromOtherBytes(t *testing.T) {
 	const now = 1_800_000_000_000
 	s, guid := registry(t)
 	framed := func(id int32, payload string) func(int) []byte {

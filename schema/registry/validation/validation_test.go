@@ -78,7 +78,7 @@ func validateBatch(r Registry, rules config.TopicSchemas, headers []batch.Header
 	}
 }
 
-func TestVerdicts(t *testing.T) {
+func TestRecordsAreAcceptedOrRejected(t *testing.T) {
 	s, guid := registry(t)
 	const one, two, three = "\x00\x00\x00\x00\x01", "\x00\x00\x00\x00\x02", "\x00\x00\x00\x00\x03"
 	const messageA, messageB = "\x00", "\x02\x02"
@@ -123,7 +123,7 @@ func TestVerdicts(t *testing.T) {
 	}
 }
 
-func TestOnlyACopyThatIsUpToDateRefuses(t *testing.T) {
+func TestUnknownSchemaIsRejectedOnlyAfterCatchUp(t *testing.T) {
 	full, _ := registry(t)
 	empty, down := state.New(0), errors.New("no leader")
 	for _, c := range []struct {
@@ -152,7 +152,7 @@ func TestOnlyACopyThatIsUpToDateRefuses(t *testing.T) {
 	}
 }
 
-func TestARefusalShowsNothingOfAnotherTopicsSchema(t *testing.T) {
+func TestErrorDoesNotLeakAnotherTopicsSchema(t *testing.T) {
 	s, _ := registry(t)
 	rules := config.TopicSchemas{Payload: true, Value: config.SchemaRule{Strategy: config.RecordNameStrategy}}
 	err := validateBatch(&laggingRegistry{copy: s}, rules, nil, "\x00\x00\x00\x00\x02\x02\x02\x0a\x00")
@@ -189,7 +189,7 @@ func TestABatchParsesEachSchemaOnce(t *testing.T) {
 	}
 }
 
-func TestTheClaimCoversTheTreeOfAJSONRecord(t *testing.T) {
+func TestMemoryReservationCoversJSONTree(t *testing.T) {
 	s := state.New(0)
 	s.Apply(state.Record{
 		Key:   []byte(`{"keytype":"SCHEMA","subject":"t-value","version":1}`),

@@ -7,7 +7,7 @@ import (
 
 var start = time.Unix(1e9, 0)
 
-func TestAHungClientHoldsATurnBackOnlyBriefly(t *testing.T) {
+func TestHungClientDelaysAGrantOnlyBriefly(t *testing.T) {
 	d, r := New(1), Request{Class: Sync, Bytes: 1}
 	d.BeginClientIO()
 	if _, retry, ok := d.Begin(r, start); ok || retry != maxYield {
@@ -44,7 +44,7 @@ func TestAwaitedSyncsTakeLargerSteps(t *testing.T) {
 	}
 }
 
-func TestOtherWorkRestsWhileTheSyncsAreBehind(t *testing.T) {
+func TestOtherClassesBackOffWhileSyncsAreBehind(t *testing.T) {
 	for syncing, want := range map[time.Duration]time.Duration{0: 0, behindAfter: backoffFactor * time.Millisecond} {
 		d, r, now := New(1), Request{Class: Maintenance, Bytes: 1}, start.Add(syncing)
 		d.Begin(Request{Class: Sync, Bytes: 1}, start)
@@ -57,7 +57,7 @@ func TestOtherWorkRestsWhileTheSyncsAreBehind(t *testing.T) {
 	}
 }
 
-func TestOnlyADistantDiskNeedsTwoStepsInFlight(t *testing.T) {
+func TestOnlyAHighLatencyDiskNeedsTwoStepsInFlight(t *testing.T) {
 	for latency, want := range map[time.Duration]bool{time.Millisecond / 5: false, 2 * time.Millisecond: true} {
 		d, r := New(1), Request{Class: Sync, Bytes: MaxStep}
 		d.windows[Sync].recordProbe(latency, start)
@@ -68,7 +68,7 @@ func TestOnlyADistantDiskNeedsTwoStepsInFlight(t *testing.T) {
 	}
 }
 
-func TestTheTargetFollowsOnlyALastingLatency(t *testing.T) {
+func TestTargetFollowsOnlySustainedLatency(t *testing.T) {
 	var w window
 	w.recordProbe(time.Millisecond, start)
 	w.recordProbe(time.Microsecond, start) // the bytes were on the disk already

@@ -1,4 +1,4 @@
-// Reads the attempts of TestLogins from standard input and prints the outcome of each.
+// Reads the attempts of TestEveryClientAuthenticatesWithEveryMechanism from standard input and prints the outcome of each.
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Properties;

@@ -1,4 +1,4 @@
-// Reads the attempts of TestLogins from standard input and prints the outcome of each.
+// Reads the attempts of TestEveryClientAuthenticatesWithEveryMechanism from standard input and prints the outcome of each.
 const { readFileSync } = require('fs')
 const { Kafka, logLevel, Partitioners } = require('kafkajs')
 

@@ -1,4 +1,4 @@
-"""Reads the attempts of TestLogins from standard input and prints the outcome of each: logins.py confluent|kafka-python"""
+"""Reads the attempts of TestEveryClientAuthenticatesWithEveryMechanism from standard input and prints the outcome of each: logins.py confluent|kafka-python"""
 import logging
 import queue
 import sys

@@ -1,4 +1,4 @@
-// The OpenID provider of TestSignOnPage: oidc-provider, which keeps profile claims at UserInfo.
+// The OpenID provider of TestSingleSignOnGuide: oidc-provider, which keeps profile claims at UserInfo.
 // Arguments: its address, a PEM file with its key and certificate, and the redirect addresses.
 // The cookie "person" stands for the login form. POST /rotate replaces the signing key, and
 // POST /groups?person=P&group=G... changes a person's groups.

@@ -1,4 +1,4 @@
-// Writes or reads the records of TestProtobufPositions, which are lines of JSON, with Confluent's
+// Writes or reads the records of TestProtobufMessageIndexesMatchConfluentSerializers, which are lines of JSON, with Confluent's
 // serializers.
 //   node positions.js REGISTRY
 const fs = require("node:fs");

@@ -1,4 +1,4 @@
-"""Writes or reads the records of TestProtobufPositions, which are lines of JSON, with Confluent's serializers.
+"""Writes or reads the records of TestProtobufMessageIndexesMatchConfluentSerializers, which are lines of JSON, with Confluent's serializers.
 python positions.py REGISTRY"""
 import base64, json, sys
 

@@ -12,7 +12,7 @@ import (
 )
 
 // New clusters restore from one store, a minute apart, and none of them writes to it.
-func TestEachRestoreLeavesTheEarlierOnesBehind(t *testing.T) {
+func TestEachRestoreUsesHigherLeaderEpochsThanEarlierOnes(t *testing.T) {
 	for _, q := range []private.RestoreRequest{{}, {Topic: "orders"}} {
 		var last metadata.LeaderEpoch
 		producerIDs := map[int64]bool{}

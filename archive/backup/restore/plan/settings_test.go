@@ -13,7 +13,7 @@ import (
 
 // A restore keeps or names the old brokers' promises, and its extra retention stays until a user
 // ends it.
-func TestPromisesOfTheOldBrokersAreKeptOrNamed(t *testing.T) {
+func TestOldBrokerDefaultsAreKeptOrReported(t *testing.T) {
 	backup := backupWith(t, 0, 10, map[string]string{"cleanup.policy": "compact"})
 	backup.Defaults = map[string]string{
 		"karst.durability": "fsync", "max.compaction.lag.ms": "86400000", "segment.ms": "604800000",
@@ -34,7 +34,7 @@ func TestPromisesOfTheOldBrokersAreKeptOrNamed(t *testing.T) {
 	}
 }
 
-func TestSecondRestoreStillKnowsTheUsersRetention(t *testing.T) {
+func TestSecondRestoreRemembersTheOriginalRetention(t *testing.T) {
 	for before, set := range map[string]map[string]string{"": {}, "5": {retentionMs: "5"}} {
 		raiseLimit(set, retentionMs, 60)
 		raiseLimit(set, retentionMs, 70)

@@ -35,8 +35,8 @@ func unresponsivePort(t *testing.T) (addr string, taken *atomic.Int32) {
 	return l.Addr().String(), taken
 }
 
-// TestSilentBrokersAreConnectionsThatFail, so that a client turns to another broker instead of waiting for an answer.
-func TestSilentBrokersAreConnectionsThatFail(t *testing.T) {
+// TestUnresponsiveBrokerCausesDialError, so that a client turns to another broker instead of waiting for an answer.
+func TestUnresponsiveBrokerCausesDialError(t *testing.T) {
 	silent, taken := unresponsivePort(t)
 	d := newDialer(time.Minute, nil)
 	d.timeout = 50 * time.Millisecond
@@ -73,8 +73,8 @@ func TestSilentBrokersAreConnectionsThatFail(t *testing.T) {
 	}
 }
 
-// TestTrustedBrokersAreNotAsked: the only address that was given is all there is.
-func TestTrustedBrokersAreNotAsked(t *testing.T) {
+// TestOnlySeedIsNotProbed: the only address that was given is all there is.
+func TestOnlySeedIsNotProbed(t *testing.T) {
 	silent, _ := unresponsivePort(t)
 	d := newDialer(time.Minute, nil)
 	d.skipProbeFor(silent)

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/security/dial"
 )
 
-func TestLoginsWorkOrNameWhatIsUnsupported(t *testing.T) {
+func TestAuthenticationWorksOrReportsUnsupportedSettings(t *testing.T) {
 	hostedtest.StartIAM(t).SetEnv(t)
 	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", certstest.File(t,
 		"[keys]\naws_access_key_id=A\naws_secret_access_key=hunter2\n[assumed]\nrole_arn=r\n"))
@@ -59,7 +59,7 @@ func TestLoginsWorkOrNameWhatIsUnsupported(t *testing.T) {
 	}
 }
 
-func TestAFoundFileGetsNoAWSCredentials(t *testing.T) {
+func TestUntrustedFileCannotUseAWSCredentials(t *testing.T) {
 	iam := hostedtest.StartIAM(t).SetEnv(t)
 	env := enterProject(t, "security.protocol=SASL_SSL sasl.mechanism=AWS_MSK_IAM "+
 		"sasl.jaas.config=IAMLoginModule~required;")

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 )
 
-func TestIdlePropertiesAreNamed(t *testing.T) {
+func TestUnusedPropertiesAreReported(t *testing.T) {
 	tree := []*cli.Command{
 		{Name: "produce", Flags: append(Flags(), &cli.StringFlag{Name: "acks"})},
 		{Name: "consume", Flags: append(Flags(), &cli.StringFlag{Name: "group"})},

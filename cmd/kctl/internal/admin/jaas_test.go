@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl"
 )
 
-func TestJAASInEachOfKafkasForms(t *testing.T) {
+func TestJAASAcceptsEveryKafkaSyntax(t *testing.T) {
 	for options, want := range map[string]string{
 		`username="a" password="b\"c\\";`:                "\x00a\x00b\"c\\",
 		`username='a' password='p=s;s"w' ;`:              "\x00a\x00p=s;s\"w",

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 )
 
-func TestTheBarCountsBytesWhereTheyAreKnown(t *testing.T) {
+func TestReassignmentProgressUsesBytesWhenKnown(t *testing.T) {
 	var out strings.Builder
 	now := time.Unix(0, 0)
 	bar := NewReassignmentProgress(&ui.Session{Stderr: &out, Now: func() time.Time { return now }}, 1000)

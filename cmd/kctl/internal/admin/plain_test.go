@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/security/dial"
 )
 
-func TestPlainSettingsNameNoFile(t *testing.T) {
+func TestResolvedSettingsContainNoFileReferences(t *testing.T) {
 	ca := certstest.NewCA("ca")
 	me := ca.Issue("me")
 	for _, tt := range []struct{ given, want dial.Settings }{

@@ -72,8 +72,8 @@ func TestSecurityPropertiesBecomeOptions(t *testing.T) {
 	}
 }
 
-// TestHostNamesMayBeLeftUnchecked: an empty ssl.endpoint.identification.algorithm drops the host's name and keeps the chain.
-func TestHostNamesMayBeLeftUnchecked(t *testing.T) {
+// TestHostnameVerificationCanBeDisabled: an empty ssl.endpoint.identification.algorithm drops the host's name and keeps the chain.
+func TestHostnameVerificationCanBeDisabled(t *testing.T) {
 	for _, tt := range []struct {
 		values       map[string]string
 		skip, custom bool
@@ -122,7 +122,7 @@ func TestEveryValidPropertyMakesAClient(t *testing.T) {
 	}
 }
 
-func TestTrustedAuthoritiesHaveTheMeaningOfTheirClient(t *testing.T) {
+func TestCAPropertiesBehaveAsInJavaAndLibrdkafka(t *testing.T) {
 	dir, ca := t.TempDir(), certstest.NewCA("ca")
 	for name, text := range map[string]string{"5ed36f99.0": ca.CertPEM, "unhashed.pem": ca.CertPEM} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/security/certs/certstest"
 )
 
-func TestTheLoginOfARegistry(t *testing.T) {
+func TestSourceRegistryCredentials(t *testing.T) {
 	const address, basic, brokers = "https://r.invalid", "Basic dTpjYW5hcnk=", "bootstrap.servers=k:1\n"
 	ca := certstest.File(t, certstest.NewCA("ca").CertPEM)
 	for _, tt := range []struct{ file, pairs, address, want string }{

@@ -56,7 +56,7 @@ func enterProject(t *testing.T, properties string) map[string]string {
 	return map[string]string{"HOME": home, "PW": "hunter2"}
 }
 
-func TestAFoundFileGetsOnlyTheSecretsOfItsProject(t *testing.T) {
+func TestUntrustedFileCanUseOnlySecretsInItsProject(t *testing.T) {
 	const (
 		plain = "security.protocol=SASL_PLAINTEXT sasl.mechanism=PLAIN "
 		user  = plain + "sasl.username=u "
@@ -119,7 +119,7 @@ func TestAFoundFileGetsOnlyTheSecretsOfItsProject(t *testing.T) {
 	}
 }
 
-func TestAFoundFileHidesNoProfileSilently(t *testing.T) {
+func TestUntrustedFileThatShadowsAProfileWarns(t *testing.T) {
 	env := enterProject(t, "")
 	env["KCTL_CONFIG"] = "../own.yaml"
 	p := Profile{Bootstrap: []string{"own.invalid:1"}}

@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-func TestManifestValuesBecomeKafkasText(t *testing.T) {
+func TestManifestListBecomesCommaSeparatedValue(t *testing.T) {
 	const text = "topics: [{name: t, configs: {cleanup.policy: [compact, delete]}}]\n---\ntopics: [{name: u}]"
 	s, _, _ := testkit.Session(text, nil)
 	m, err := readManifests(s, "-")
@@ -24,7 +24,7 @@ func TestManifestValuesBecomeKafkasText(t *testing.T) {
 	}
 }
 
-func TestDoubtfulManifestsAreRefused(t *testing.T) {
+func TestInvalidManifestsAreRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		"topics: [{name: t}, {name: t}]":                     "must be unique",
 		"topics: [{name: t, partitions: -1}]":                "at least 1",
@@ -74,7 +74,7 @@ func mustRead(t *testing.T, content string) *desiredState {
 	return w
 }
 
-func TestDirectoriesAreMergedAndClashesNamed(t *testing.T) {
+func TestManifestDirectoriesAreMergedAndConflictsReported(t *testing.T) {
 	t.Chdir(t.TempDir())
 	for name, content := range map[string]string{
 		"all/a.yaml":      "topics: [{name: t, configs: {retention.ms: 1d}}]\nquotas: [{user: u, set: {produce: 1}}]",
@@ -104,7 +104,7 @@ func TestDirectoriesAreMergedAndClashesNamed(t *testing.T) {
 	}
 }
 
-func TestOddNamesSurviveAnExport(t *testing.T) {
+func TestUnusualNamesRoundTripThroughExport(t *testing.T) {
 	for _, name := range []string{
 		"plain", "null", "~", "no", "010", "1e3", "2020-01-01", "*", "a*", "a,b", "CN=a, O=b", "a: b", " a ", "\n a\n",
 		"\ta\n", "#a", "<<", "<default>", "User:a", "-1", "é\u2028\x1b", "\xff", "a,User:b",
@@ -142,7 +142,7 @@ func TestOddNamesSurviveAnExport(t *testing.T) {
 	}
 }
 
-func TestOnlyNamedPrincipalsArePruned(t *testing.T) {
+func TestPruneAffectsOnlyPrincipalsInManifest(t *testing.T) {
 	have := mustRead(t, "acls: [{allow: [a, b, c, '*', 'Group:a'], op: read, topic: t}]").acls
 	w := mustRead(t, "{users: [{name: b}], acls: [{allow: a, op: read, topic: u}], quotas: [{user: c, set: {}}]}")
 	want := mustRead(t, "acls: [{allow: [a, b], op: read, topic: t}]").acls.Sorted()
@@ -152,7 +152,7 @@ func TestOnlyNamedPrincipalsArePruned(t *testing.T) {
 }
 
 // It goes from every subset of four rules to every other, and looks after each single ACL.
-func TestAccessIsNeverWiderOrLostInBetween(t *testing.T) {
+func TestACLReplacementNeverGrantsOrDeniesAccessTemporarily(t *testing.T) {
 	rules := mustRead(t, "acls: [{allow: a, deny: a, op: read, topic: [t, t*]}]").acls.Sorted()
 	subset := func(bits int) ops.ACLs {
 		set := ops.ACLs{}
@@ -187,7 +187,7 @@ func TestAccessIsNeverWiderOrLostInBetween(t *testing.T) {
 	}
 }
 
-func TestARefusedACLStopsTheLaterAccess(t *testing.T) {
+func TestRejectedACLStopsRemainingAccessChanges(t *testing.T) {
 	ending := func(err error) ops.Change { return ops.Change{Apply: func(context.Context) error { return err }} }
 	p := plan{stages: []*stage{
 		{Change: ending(os.ErrInvalid)},

@@ -29,7 +29,7 @@ func (e expiringBackups) VerifyStep(_ context.Context, q private.VerifyBackupReq
 	return private.VerifyBackupResponse{Backup: private.Backup{Name: q.Backup}}, nil
 }
 
-func TestVerifyAllPassesOverExpiredPointsButNotOverAll(t *testing.T) {
+func TestVerifyAllSkipsExpiredBackupsUnlessAllExpired(t *testing.T) {
 	flags := flag.NewFlagSet("verify", flag.ContinueOnError)
 	flags.Bool("all", true, "")
 	s := &ui.Session{Stderr: io.Discard, Now: time.Now}

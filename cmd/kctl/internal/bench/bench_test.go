@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
-func TestImpossibleLoadsAreRefused(t *testing.T) {
+func TestInvalidBenchmarkFlagsAreRejected(t *testing.T) {
 	testkit.Tree(Command).ExpectUsageErrors(t, map[string]string{
 		"bench produce":                            "missing topic",
 		"bench produce t --size 0":                 "--size must be between",
@@ -31,7 +31,7 @@ func TestImpossibleLoadsAreRefused(t *testing.T) {
 	})
 }
 
-func TestCPUOfSeveralBrokersAddsUp(t *testing.T) {
+func TestCPUTimeIsSummedAcrossBrokers(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/metrics" {
 			fmt.Fprint(w, "# TYPE process_cpu_seconds_total counter\nprocess_cpu_seconds_total 1.25e+01\n")
@@ -52,7 +52,7 @@ func TestCPUOfSeveralBrokersAddsUp(t *testing.T) {
 	}
 }
 
-func TestCPUOfAProcessGrowsWithItsWork(t *testing.T) {
+func TestProcessCPUTimeIncreases(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("it needs /proc")
 	}

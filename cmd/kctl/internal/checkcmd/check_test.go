@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
-func TestCheckHealthSaysWhatTheBrokerSays(t *testing.T) {
+func TestCheckHealthReportsBrokerReadinessReasons(t *testing.T) {
 	responses := map[string]string{
 		`{"ready":true}`: "",
 		`{"ready":false,"reasons":["recovering partitions"]}`: "recovering partitions",
@@ -32,7 +32,7 @@ func TestCheckHealthSaysWhatTheBrokerSays(t *testing.T) {
 	}
 }
 
-func TestCheckHealthFindsTLS(t *testing.T) {
+func TestCheckHealthDetectsTLS(t *testing.T) {
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = w.Write([]byte(`{"ready":true}`))
 	}))
@@ -52,7 +52,7 @@ func TestCheckHealthFindsTLS(t *testing.T) {
 	}
 }
 
-func TestFailedCheckIsNoUsageError(t *testing.T) {
+func TestFailedCheckIsNotReportedAsUsageError(t *testing.T) {
 	for _, body := range []string{`{"ready":false}`, "no JSON"} {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			_, _ = w.Write([]byte(body))

@@ -10,14 +10,14 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestRefusalIsKnownByCode(t *testing.T) {
+func TestRejectionIsClassifiedByErrorCode(t *testing.T) {
 	f := private.Failure{Code: 42, Reason: "other words"}
 	if status, _ := exit.Classify(brokerops.ResponseError(nil, f)); status != exit.Precondition {
 		t.Errorf("%+v: status %d", f, status)
 	}
 }
 
-func TestDrainingBrokersAreNotCalledMissing(t *testing.T) {
+func TestDrainingBrokersAreNotReportedAsMissing(t *testing.T) {
 	sn := health.Cluster{
 		Nodes:   map[int32]private.Node{1: {}, 2: {}},
 		Brokers: []private.Broker{{ID: 1, State: "draining"}, {ID: 2, State: "draining"}},

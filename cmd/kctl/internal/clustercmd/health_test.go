@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/ops/health"
 )
 
-func TestHealthIsUnknownIfTheSecondLookFails(t *testing.T) {
+func TestHealthIsUnknownIfRecheckFails(t *testing.T) {
 	v := healthResult{healthy: true}
 	v.recheck(health.Cluster{}, context.DeadlineExceeded, 1)
 	if v.healthy || !errors.Is(v.err, context.DeadlineExceeded) {
@@ -23,7 +23,7 @@ func TestHealthIsUnknownIfTheSecondLookFails(t *testing.T) {
 	}
 }
 
-func TestWaitingEndsWithTheReasonsOfTheLastWholeLook(t *testing.T) {
+func TestHealthWaitReportsLastCompleteCheckOnTimeout(t *testing.T) {
 	ctx, timeIsUp := context.WithCancel(t.Context())
 	defer timeIsUp()
 	first, second := &healthResult{}, &healthResult{findings: []health.Finding{{ID: "broker-down"}}}
@@ -40,7 +40,7 @@ func TestWaitingEndsWithTheReasonsOfTheLastWholeLook(t *testing.T) {
 	}
 }
 
-func TestChecksThatRunOutOfTimeAfterWaitingAreNoFindings(t *testing.T) {
+func TestHealthWaitDoesNotReportTimedOutChecksAsFindings(t *testing.T) {
 	unresponsive, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 )
 
-func TestAWaitEndsOnlyWhenItsNameIsGone(t *testing.T) {
+func TestWaitEndsEarlyOnlyIfHostNameIsNotFound(t *testing.T) {
 	gone, down := &net.DNSError{IsNotFound: true}, &net.DNSError{IsTimeout: true}
 	for _, c := range []struct {
 		name      string

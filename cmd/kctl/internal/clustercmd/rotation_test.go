@@ -49,7 +49,7 @@ func (f brokerFiles) accepts(other brokerFiles) (n int) {
 	return n
 }
 
-func TestBrokersOneStepApartAcceptEachOther(t *testing.T) {
+func TestBrokersOneRotationStepApartAcceptEachOther(t *testing.T) {
 	dir, now := t.TempDir(), time.Now()
 	issue := func(name string) brokerFiles {
 		is, err := openIssuer(dir, now)
@@ -92,7 +92,7 @@ func TestBrokersOneStepApartAcceptEachOther(t *testing.T) {
 	}
 }
 
-func TestAStepWaitsForEveryBroker(t *testing.T) {
+func TestRotationStepWaitsForEveryBroker(t *testing.T) {
 	ring := func(used string, others ...string) *private.ClusterKeys {
 		keys := &private.ClusterKeys{}
 		for _, key := range append(others, used) {

@@ -85,7 +85,7 @@ func (d workDir) wantContent(name string, texts ...string) {
 	}
 }
 
-func TestSetupAgainRenewsOnlyTheCertificates(t *testing.T) {
+func TestRerunningSetupRenewsOnlyCertificates(t *testing.T) {
 	d := newWorkDir(t)
 	d.run(threeHosts)
 	d.wantContent("profiles", "k3:9092", "!current")
@@ -114,7 +114,7 @@ func TestSetupAgainRenewsOnlyTheCertificates(t *testing.T) {
 	}
 }
 
-func TestHostsKeepTheirIDsAndFoundAClusterOnlyTogether(t *testing.T) {
+func TestSetupKeepsBrokerIDsAndExpectsAllHostsAtBootstrap(t *testing.T) {
 	d := newWorkDir(t)
 	d.run("setup k1=a")
 	d.wantContent("certs/k1/server.properties", "expect=1\n", "\nlisteners=SASL_SSL://:9092")
@@ -129,7 +129,7 @@ func TestHostsKeepTheirIDsAndFoundAClusterOnlyTogether(t *testing.T) {
 	d.wantContent("certs/k3/server.properties", "node.id=3\n", "broker.rack=c\n", "expect=4\n")
 }
 
-func TestSetupAsksBeforeItEndsBackupsOrAlerts(t *testing.T) {
+func TestSetupRequiresConfirmationToDisableBackupsOrAlerts(t *testing.T) {
 	d := newWorkDir(t)
 	d.run(threeHosts)
 	for _, slip := range []string{"num.partitions=3", someShared + "karst.store=s3://acme/karts", "karst.store=s3://acme/karst"} {
@@ -140,7 +140,7 @@ func TestSetupAsksBeforeItEndsBackupsOrAlerts(t *testing.T) {
 	d.wantContent("certs/k1/server.properties", "!karst.notify.url")
 }
 
-func TestSetupChecksAllBeforeItWrites(t *testing.T) {
+func TestSetupValidatesAllInputBeforeWriting(t *testing.T) {
 	d := newWorkDir(t)
 	for args, reason := range map[string]string{
 		"": "no hosts", "k1=a k1=b": "twice", "k1=": "HOST=ZONE", "k1=a,k2=b": "HOST=ZONE", "k1:9092=a": "without a port",
@@ -192,7 +192,7 @@ func TestSharedSettingsReachEveryHost(t *testing.T) {
 	d.wantContent("profiles", "k2:9094")
 }
 
-func TestSetupMakesNoSecondSecret(t *testing.T) {
+func TestSetupNeverRegeneratesMissingSecrets(t *testing.T) {
 	d := newWorkDir(t)
 	d.run(threeHosts)
 	for _, name := range []string{"ca.key", clusterCAKey, gossipKey, storeKey} {
@@ -212,7 +212,7 @@ func TestSetupMakesNoSecondSecret(t *testing.T) {
 	d.wantRejected(threeHosts, "profile production already exists")
 }
 
-func TestSetupIsRepeatedAfterAFailure(t *testing.T) {
+func TestSetupCanBeRerunAfterFailure(t *testing.T) {
 	for _, obstacle := range []string{"certs/first-users", "certs/k2/listener.pem"} {
 		d := newWorkDir(t)
 		d.check(os.MkdirAll(obstacle, 0o700))
@@ -228,7 +228,7 @@ func TestSetupIsRepeatedAfterAFailure(t *testing.T) {
 	}
 }
 
-func TestAdoptionNeedsAllThatTheBrokersHave(t *testing.T) {
+func TestAdoptionRequiresAllExistingBrokerSettingsAndKeys(t *testing.T) {
 	d := newWorkDir(t)
 	d.run("certs k1,k1.example.com k2 --install-dir /etc/karst/certs")
 	before := d.files()

@@ -21,7 +21,7 @@ func smallTree() []*cli.Command {
 	}}}
 }
 
-func TestFlagsMayStandAnywhere(t *testing.T) {
+func TestFlagsMayAppearAnywhere(t *testing.T) {
 	for line, want := range map[string]string{
 		"topic create t -p 3":           "kctl topic create --partitions=3 -- t",
 		"--partitions 3 topic create t": "kctl topic create --partitions=3 -- t",
@@ -68,14 +68,14 @@ func TestSettingsKeepEverythingAfterTheFirstEqualsSign(t *testing.T) {
 	}
 }
 
-func TestExamplesComeBackOutOfADescription(t *testing.T) {
+func TestSplitDescriptionReturnsExamples(t *testing.T) {
 	text, examples := SplitDescription(&cli.Command{Description: Describe("Does it.", "kctl a", "kctl b")})
 	if text != "Does it." || !slices.Equal(examples, []string{"kctl a", "kctl b"}) {
 		t.Errorf("%q, %q", text, examples)
 	}
 }
 
-func TestSlipsAreNamed(t *testing.T) {
+func TestOverriddenAndMisplacedFlagsWarn(t *testing.T) {
 	tree := append(smallTree(), &cli.Command{Name: "work", ArgsUsage: "GROUP PROGRAM [ARG...]", Flags: []cli.Flag{
 		&cli.IntFlag{Name: "num", Aliases: []string{"n"}}, &cli.StringSliceFlag{Name: "topic"},
 	}})

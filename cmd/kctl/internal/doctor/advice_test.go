@@ -20,7 +20,7 @@ import (
 // noCommand has the findings whose fix has no kctl command that changes something, with what the
 // user does instead.
 var noCommand = map[string]string{
-	"no-controller":         "start the voters; TestOperations runs the page on a lost quorum",
+	"no-controller":         "start the voters; TestOperationsPage runs the page on a lost quorum",
 	"voters-missing":        "wait",
 	"broker-impaired":       "repair the network, the disk or the machine",
 	"link-impaired":         "repair the network",
@@ -41,9 +41,9 @@ var noCommand = map[string]string{
 	"memory-over-limit":     "raise the limit, or delete what the user can do without",
 	"registry-full":         "raise the limit, or choose the subjects to delete; package test/background does",
 	"replica-ahead":         "stop the leader, if it does not hand over",
-	"several-clusters":      "move data directories; TestThreeClustersThatWereMeantToBeOne does",
-	"broker-alone":          "move data directories; TestThreeClustersThatWereMeantToBeOne does",
-	"foreign-cluster":       "move data directories; TestThreeClustersThatWereMeantToBeOne does",
+	"several-clusters":      "move data directories; TestAccidentallySplitClusterIsReportedAndFixed does",
+	"broker-alone":          "move data directories; TestAccidentallySplitClusterIsReportedAndFixed does",
+	"foreign-cluster":       "move data directories; TestAccidentallySplitClusterIsReportedAndFixed does",
 	"listener-loopback":     "choose an address and restart",
 	"not-checked":           "remove the cause that the evidence names",
 	"groups-left-out":       "wait until unused groups expire, or add brokers",
@@ -79,9 +79,9 @@ var notTried = map[string]string{
 	"dir-stalled":         "the user repairs the disk; the commands in its rule are those of dir-full",
 	"mirror-filter-unresolved": "only an earlier release stores such a filter; the command is that of " +
 		"mirror-topic-uncopied",
-	"requests-denied":  "it needs authenticated clients; TestOneDeniedRequestIsListedUntilItsCommandIsRun runs its commands",
-	"dropped-early":    "it takes minutes; TestExactlyOnceBesideACrowd runs its command",
-	"group-stopped":    "it takes minutes; TestDeadConsumersOfEveryKindAreFoundAfterRestarts deletes such groups",
+	"requests-denied":  "it needs authenticated clients; TestDeniedRequestIsListedUntilItsACLIsGranted runs its commands",
+	"dropped-early":    "it takes minutes; TestExactlyOnceDuringEviction runs its command",
+	"group-stopped":    "it takes minutes; TestDeadConsumersOfEveryGroupTypeAreDetectedAfterRestart deletes such groups",
 	"descriptor-limit": "raising a hard limit needs a privilege that tests lack",
 	"map-count":        "sysctl would change the machine that runs the tests",
 	"swap":             "sysctl would change the machine that runs the tests",
@@ -89,7 +89,7 @@ var notTried = map[string]string{
 
 const repository = "../../../.."
 
-func TestEveryAdviceIsFollowedInATest(t *testing.T) {
+func TestEveryFindingFixIsTestedOrExempt(t *testing.T) {
 	ids := FindingIDs()
 	followed := followedFindings(t)
 	for _, id := range ids {
@@ -107,7 +107,7 @@ func TestEveryAdviceIsFollowedInATest(t *testing.T) {
 	}
 }
 
-func TestFindingsWithoutACommandHaveNone(t *testing.T) {
+func TestExemptFindingsSuggestNoMutatingCommand(t *testing.T) {
 	rules := readRules(t, repository+"/ops/health", ".")
 	for id := range noCommand {
 		if commands, found := rules.changingCommands(id); !found {

@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestDoctorJudgesFileSystems(t *testing.T) {
+func TestDoctorChecksFileSystemTypeAndMountOptions(t *testing.T) {
 	const mounts = "/dev/sda1 / ext4 rw,relatime 0 0\ntmpfs /tmp tmpfs rw 0 0\nfiler:/x /srv/nfs nfs4 rw,noatime 0 0\n/dev/sdb " +
 		"/data xfs rw 0 0\n"
 	for path, want := range map[string]string{
@@ -33,7 +33,7 @@ func TestDoctorJudgesFileSystems(t *testing.T) {
 	}
 }
 
-func TestDoctorWarnsOfFileSystemsThatAreNotLocal(t *testing.T) {
+func TestDoctorWarnsAboutNetworkFileSystems(t *testing.T) {
 	for kind, warnings := range map[string]int{"9p": 1, "virtiofs": 1, "ceph": 1, "fuse": 1, "fuse.sshfs": 1, "zfs": 0} {
 		if found := evaluateMount("/data", mount{"/data", kind, "rw,noatime"}); len(found) != warnings {
 			t.Errorf("%s: %v", kind, found)
@@ -42,7 +42,7 @@ func TestDoctorWarnsOfFileSystemsThatAreNotLocal(t *testing.T) {
 }
 
 // What is wrong with addresses, and that what is right has no finding.
-func TestDoctorJudgesBrokers(t *testing.T) {
+func TestDoctorChecksAdvertisedAddresses(t *testing.T) {
 	open, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -77,7 +77,7 @@ func debianLookup(_ context.Context, _, host string) ([]netip.Addr, error) {
 	return []netip.Addr{netip.MustParseAddr("192.0.2.2")}, nil
 }
 
-func TestANameThatIsLoopbackHereCountsOnlyIfTheBrokerIsBoundToIt(t *testing.T) {
+func TestLoopbackHostNameIsCriticalOnlyIfBrokerBindsLoopback(t *testing.T) {
 	for bound, want := range map[string][]string{
 		"[::]:9092": nil, "192.0.2.1:9092": nil, "127.0.1.1:9092": {"critical broker 1"}, "": {"info broker 1"},
 	} {
@@ -93,7 +93,7 @@ func TestANameThatIsLoopbackHereCountsOnlyIfTheBrokerIsBoundToIt(t *testing.T) {
 }
 
 // What is wrong with a host.
-func TestDoctorJudgesTheHost(t *testing.T) {
+func TestDoctorChecksHostLimitsSwapAndFsync(t *testing.T) {
 	const none = "Filename Type Size Used Priority\n"
 	fast, slow := slices.Repeat([]time.Duration{time.Millisecond}, 50), append(slices.Repeat([]time.Duration{time.Millisecond}, 49),
 		80*time.Millisecond)

@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/ops/fault"
 )
 
-func TestFaultsOfOperationsGetTheirStatus(t *testing.T) {
+func TestOperationErrorsMapToExitStatuses(t *testing.T) {
 	missing := &fault.Error{Kind: fault.NotFound, Text: "gone", Advice: "look"}
 	for _, c := range []struct {
 		err    error
@@ -34,7 +34,7 @@ func TestFaultsOfOperationsGetTheirStatus(t *testing.T) {
 	}
 }
 
-func TestOperationsAndCommandsAgreeOnDenials(t *testing.T) {
+func TestOpsAndCommandsClassifyDenialsAlike(t *testing.T) {
 	errs := []error{Wrap("login", &Error{Status: Denied}), &Error{Status: Usage}}
 	for _, k := range LookupErrors(nil) {
 		errs = append(errs, k)

@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/ops/groupops"
 )
 
-func TestBadArgumentsAreRefused(t *testing.T) {
+func TestInvalidGroupArgumentsAreRejected(t *testing.T) {
 	testkit.Tree(Command).ExpectUsageErrors(t, map[string]string{
 		"group reset g":                          "missing --to",
 		"group reset g --to end --topic t:":      "expected TOPIC or TOPIC:P,P",
@@ -18,7 +18,7 @@ func TestBadArgumentsAreRefused(t *testing.T) {
 	})
 }
 
-func TestTimeToCatchUp(t *testing.T) {
+func TestETAIsEstimatedFromLagAndRate(t *testing.T) {
 	for _, c := range []struct {
 		lag  int64
 		rate float64

@@ -7,7 +7,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestHistogramIsRightWithinItsBuckets(t *testing.T) {
+func TestQuantilesAreAccurateWithinBucketWidth(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		h := &Histogram{}
 		values := rapid.SliceOfN(rapid.Int64Range(0, int64(time.Hour)), 1, 200).Draw(t, "values")

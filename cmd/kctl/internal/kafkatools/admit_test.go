@@ -8,7 +8,7 @@ import (
 	clitest "github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
-func TestEveryOptionHasAnActionOrSaysThatItHasNoEffect(t *testing.T) {
+func TestEveryOptionIsUsedOrDocumentedAsIgnored(t *testing.T) {
 	for _, tool := range allTools(nil) {
 		g, known := grammars[tool.name], []string{}
 		for _, o := range tool.options {
@@ -32,7 +32,7 @@ func TestEveryOptionHasAnActionOrSaysThatItHasNoEffect(t *testing.T) {
 }
 
 // No line names a broker, so all of this is said before a connection.
-func TestNothingIsDroppedWithoutAWord(t *testing.T) {
+func TestNoOptionIsIgnoredSilently(t *testing.T) {
 	const producer, consumer = "kafka-console-producer --topic t ", "kafka-console-consumer --topic t "
 	for _, c := range []struct{ line, want string }{
 		{"kafka-topics --delete --topic t --config a", "error: --config has no effect with --delete"},

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 )
 
-func TestAliasesAreFoundByTheirNames(t *testing.T) {
+func TestToolsAreFoundByName(t *testing.T) {
 	if got := PrependToolName("/usr/bin/kafka-topics.sh", []string{"--list"}); !slices.Equal(got, []string{"kafka-topics", "--list"}) {
 		t.Error(got)
 	}
@@ -28,7 +28,7 @@ func TestAliasesAreFoundByTheirNames(t *testing.T) {
 	}
 }
 
-func TestAliasOptions(t *testing.T) {
+func TestToolOptionParsing(t *testing.T) {
 	tool := consumerGroupsTool()
 	for _, c := range []struct {
 		line string

@@ -9,7 +9,7 @@ import (
 	clitest "github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
-func TestLinesEndAsInJava(t *testing.T) {
+func TestConsoleProducerSplitsLinesLikeJava(t *testing.T) {
 	long := strings.Repeat("x", 4095)
 	for text, want := range map[string]string{
 		"a\rb\r": "a|b|", "a\r\nb\n\rc": "a|b||c|", "\r\r\n\n": "|||", "a\r\n": "a|", long + "\r\nb": long + "|b|",

@@ -142,7 +142,7 @@ func recordedResults(t *testing.T, spec *toolSpec) (results []toolResult) {
 	return results
 }
 
-func TestToolsAnswerAsKafkasDo(t *testing.T) {
+func TestToolsBehaveAsKafkasDo(t *testing.T) {
 	var kafka runner
 	if *askKafka {
 		kafka = startKafkasTools(t)

@@ -22,7 +22,7 @@ func TestAPIsHaveTheirJavaNames(t *testing.T) {
 	}
 }
 
-func TestEveryClassHasItsTool(t *testing.T) {
+func TestEveryMainClassMapsToATool(t *testing.T) {
 	s := ui.NewSession(ui.Build{})
 	for class, tool := range toolOfClass {
 		if Find(s, []string{tool}) == nil {

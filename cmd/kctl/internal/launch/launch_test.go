@@ -13,7 +13,7 @@ import (
 )
 
 // What the broker logs, and how it is written, is as karst.log.level and karst.log.format say.
-func TestLogOfServe(t *testing.T) {
+func TestLoggerHonoursLevelAndFormat(t *testing.T) {
 	for _, x := range []struct {
 		level, format string
 		terminal      bool

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestKernelCannotEvictTheProgram(t *testing.T) {
+func TestExecutableIsLockedInMemory(t *testing.T) {
 	size := uintptr(os.Getpagesize())
 	page := reflect.ValueOf(RunBroker).Pointer() / size * size
 	evict := func() unix.Errno {

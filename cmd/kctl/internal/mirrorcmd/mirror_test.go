@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestMistakesAreRefusedBeforeConnecting(t *testing.T) {
+func TestInvalidMirrorArgumentsAreRejectedBeforeConnecting(t *testing.T) {
 	const from = "mirror create old --from 127.0.0.1:1 "
 	testkit.Tree(Command).ExpectUsageErrors(t, map[string]string{
 		"mirror create":                    "missing mirror name",
@@ -23,7 +23,7 @@ func TestMistakesAreRefusedBeforeConnecting(t *testing.T) {
 	})
 }
 
-func TestProgressClaimsNoMoreThanIsKnown(t *testing.T) {
+func TestProgressLineNeverOverstatesProgress(t *testing.T) {
 	for want, lag := range map[string]private.MirrorLag{
 		"lag unknown, 0 B/s":                              {LagRecords: -1, LagMs: -1, LeftMs: -1},
 		"the source has newer records in 1 stopped topic": {OutdatedTopics: 1},

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/mirror"
 )
 
-func TestFiltersOfAFileNeverWiden(t *testing.T) {
+func TestFileFiltersNeverSelectMoreThanWritten(t *testing.T) {
 	const client = "bootstrap.servers=kafka1:9092\n"
 	const connector = `"source.cluster.bootstrap.servers": "kafka1:9092", `
 	lists := filepath.Join(t.TempDir(), "lists")
@@ -49,7 +49,7 @@ func TestFiltersOfAFileNeverWiden(t *testing.T) {
 	}
 }
 
-func TestOptionsAddToTheExclusionsOfAFile(t *testing.T) {
+func TestCommandLineExclusionsAddToFileExclusions(t *testing.T) {
 	s, _, _ := testkit.Session(sameNames+"topics=a\ntopics.exclude=pii-.*", nil)
 	g, err := ReadFile(s, "-", "old")
 	for _, pair := range []string{"topics.exclude=other", "topics.exclude=", "topics.include=b"} {

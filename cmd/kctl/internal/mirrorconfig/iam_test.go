@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/security/dial"
 )
 
-func TestAMirrorGetsOnlyAPermanentKeyThatIsNamed(t *testing.T) {
+func TestMirrorStoresOnlyPermanentKeysFromNamedAWSProfile(t *testing.T) {
 	hostedtest.StartIAM(t).SetEnv(t)
 	const key = "aws_access_key_id=A\naws_secret_access_key=S\n"
 	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", certstest.File(t, "[default]\n"+key+"[hour]\naws_session_token=T\n"+key))

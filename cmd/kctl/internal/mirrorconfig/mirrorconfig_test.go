@@ -33,7 +33,7 @@ old->new.enabled = true
 
 const sameNames = twoClusters + "replication.policy.class = " + identityPolicy + "\n"
 
-func TestFilesAsPeopleSaveThemReadAlike(t *testing.T) {
+func TestFileEncodingAndLineEndingsDoNotAffectSettings(t *testing.T) {
 	clean := sameNames + `old->new.topics = shop\\..*, orders
 old->new.topics.exclude = .*[\\-\\.]internal, __.*
 sync.topic.acls.enabled = false
@@ -58,7 +58,7 @@ sync.topic.acls.enabled = false
 	}
 }
 
-func TestFilesAreHonouredOrReported(t *testing.T) {
+func TestFileSettingsAreAppliedOrReported(t *testing.T) {
 	const client = "bootstrap.servers=kafka1:9092\n"
 	const authSettings = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=u\n"
 	for _, tt := range []struct {
@@ -109,7 +109,7 @@ func TestFilesAreHonouredOrReported(t *testing.T) {
 	}
 }
 
-func TestChangesKeepWhatIsNotNamed(t *testing.T) {
+func TestChangesKeepUnspecifiedStoredSettings(t *testing.T) {
 	stored := map[string]string{
 		"bootstrap.servers": "kafka1:9092", "security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN",
 		"sasl.username": "u", "sasl.password": "(hidden)", "topics.include": "a",

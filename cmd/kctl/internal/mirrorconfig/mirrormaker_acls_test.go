@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/mirror"
 )
 
-func TestAFileOfMirrorMakerNeverAsksForWideACLs(t *testing.T) {
+func TestMirrorMakerFileNeverCopiesClusterOrWildcardACLs(t *testing.T) {
 	for _, filter := range []string{"", "topics=.*", "topics=.*\ntopics.exclude=__.*"} {
 		if settings, messages := read(sameNames + filter); !mirror.NarrowsAccess(settings) {
 			t.Errorf("with %q the settings are %q: %s", filter, settings, messages)

@@ -24,7 +24,7 @@ var savedOffsets = map[string]string{
 	`{"topic":"t","offset":5}`:      "line 1: partition is missing",
 }
 
-func TestOffsetFilesAsPeopleSaveThem(t *testing.T) {
+func TestOffsetFilesAreReadInAllSupportedFormats(t *testing.T) {
 	for text, wantErr := range savedOffsets {
 		rows, err := parseOffsets([]byte(text), t.Logf)
 		got := fmt.Sprint(err)

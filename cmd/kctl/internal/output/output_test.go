@@ -31,7 +31,7 @@ func sampleColumns() []Column[sampleRow] {
 	}
 }
 
-func TestOneRowInEveryFormat(t *testing.T) {
+func TestRowIsPrintedInEveryFormat(t *testing.T) {
 	note := "true <b> \"x\", ü"
 	rows := []sampleRow{{"a", 2048, nil, []string{}}, {"längst", 5, &note, []string{"1", "x y"}}}
 	for format, want := range map[string]string{

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-func TestOnlyNewFilesInAnotherUsersDirectoryAreHandedOver(t *testing.T) {
+func TestRestoreOwnerChangesOnlyNewFilesInAnotherUsersDirectory(t *testing.T) {
 	testkit.NeedsRoot(t)
 	const user = 4711
 	t.Chdir(t.TempDir())

@@ -10,7 +10,7 @@ import (
 )
 
 // RetryLog remembers why the producer last retried. franz-go reports that only to its logger, in a debug line for each
-// response; TestProduceNamesTheReasonOfItsRetries fails if an upgrade changes the line.
+// response; TestProduceReportsCauseOfRetries fails if an upgrade changes the line.
 type RetryLog struct{ last atomic.Pointer[error] }
 
 var retriedBatch = pattern.New(`retrying@[^(]*\(([A-Z_]+):`)

@@ -45,7 +45,7 @@ func TestFormatsFollowRpkAndKcat(t *testing.T) {
 	}
 }
 
-func TestWaitingConsumerSaysWhy(t *testing.T) {
+func TestIdleConsumerExplainsWhyItWaits(t *testing.T) {
 	out := recordOutput{q: consumeOptions{num: 100}, written: 20}
 	for from, want := range map[int64]string{
 		0: "20 of 100 read so far (use --exit to stop at the end)", 5: "-s start to include 5 earlier records",

@@ -28,7 +28,7 @@ func readSource(src source) (out []*kgo.Record, err error) {
 	}
 }
 
-func TestInputForms(t *testing.T) {
+func TestInputFormats(t *testing.T) {
 	long := strings.Repeat("x", 200_000)
 	for _, tt := range []struct {
 		name, form, in string
@@ -67,7 +67,7 @@ func TestInputForms(t *testing.T) {
 	}
 }
 
-func TestBrokenInputSaysSo(t *testing.T) {
+func TestMalformedInputIsRejected(t *testing.T) {
 	for form, in := range map[string]string{
 		"fixed:3": "aabb", "len32": "\x00\x00\x00\x05ab", "jsonl": "{}\nnope\n", "csv": "key,value\na\n",
 	} {
@@ -91,7 +91,7 @@ func TestBrokenInputSaysSo(t *testing.T) {
 	}
 }
 
-func TestTablesHaveNamedColumns(t *testing.T) {
+func TestCSVInputUsesHeaderRowForColumns(t *testing.T) {
 	src, err := newSource("csv",
 		strings.NewReader("key,value,partition,timestamp,header.a,headers\nk,\"v\n2\",3,2026-01-01,x,\"[[\"\"b\"\",null]]\"\n"), t.Logf)
 	if err != nil {
@@ -183,7 +183,7 @@ func parsed(format, in string) (records, messages string) {
 	return records, fmt.Sprint(messages, err)
 }
 
-func TestParseReadsTextAsPeopleSaveIt(t *testing.T) {
+func TestParseAcceptsCommonEncodingsAndLineEndings(t *testing.T) {
 	for format, clean := range map[string]string{
 		`%k:%v\n`: "a:1\nb:2\n", "%k\t%s\n": "a\t1\nb\t2\n", `%k:%v\r\n`: "a:1\nb:2\n", `%k\n%v\n`: "a\n1\nb\n2\n",
 		`<%k> => <%v{hex}>\x0a`: "<a> => <31>\n<b> => <32>\n", `%k%%V%v,%p\n`: "a%V1,0\nb%V2,0\n",
@@ -220,7 +220,7 @@ func TestParseReadsTextAsPeopleSaveIt(t *testing.T) {
 	}
 }
 
-func TestEmptyLinesShiftNoFields(t *testing.T) {
+func TestEmptyLinesNeverShiftParsedFields(t *testing.T) {
 	for _, c := range []struct{ format, in, want, messages string }{
 		{`%k\n%v\n`, "a\n1\nb\n2\n\n\r\n", "a=1;b=2;", "<nil>"},
 		{`%k\n%v\n`, "a\n1\n\nb\n2\n\nc\n3\n", "a=1;", "line 3 is empty, and could be"},
@@ -244,7 +244,7 @@ func TestEmptyLinesShiftNoFields(t *testing.T) {
 	}
 }
 
-func TestAccountNamesWhatWasWritten(t *testing.T) {
+func TestOutcomeTrackerListsWrittenRecords(t *testing.T) {
 	for outcomes, want := range map[string]string{
 		"++--": "up to and including record 2 (line 4)", "--": "no record was written",
 		"+-+++-+-": "input records written: 1, 3-5, 7",

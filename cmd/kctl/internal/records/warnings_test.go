@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestInvisibleInputIsNamed(t *testing.T) {
+func TestInvisibleCharactersInInputCauseWarning(t *testing.T) {
 	for text, want := range map[string]string{
 		"a\n1\n \nb\n": "line 3 contains only whitespace", "a\n1\n\ufeffb\n2\n": "line 3 begins with a byte order mark",
 	} {

@@ -34,7 +34,7 @@ func bindingsOf(t *testing.T, flags string) (rows []string) {
 	return rows
 }
 
-func TestFlagsBecomeBindings(t *testing.T) {
+func TestACLFlagsAreConvertedToBindings(t *testing.T) {
 	for flags, want := range map[string][]string{
 		"--allow app --op write --topic a*":  {"Allow Write Topic Prefixed a User:app"},
 		"--deny user:app --op all --topic *": {"Deny All Topic Literal * User:app"},
@@ -49,7 +49,7 @@ func TestFlagsBecomeBindings(t *testing.T) {
 	}
 }
 
-func TestRulesThatWouldNeverMatchAreRefused(t *testing.T) {
+func TestACLsThatCouldNeverMatchAreRejected(t *testing.T) {
 	testkit.Tree(ACLCommand).ExpectUsageErrors(t, map[string]string{
 		"acl create --op read --topic t":                         "missing --allow or --deny",
 		"acl create --allow app --topic t":                       "missing --op or --role",
@@ -63,7 +63,7 @@ func TestRulesThatWouldNeverMatchAreRefused(t *testing.T) {
 	})
 }
 
-func TestOnlyOneUserIsRevoked(t *testing.T) {
+func TestRevokeRequiresASingleUser(t *testing.T) {
 	testkit.Tree(UserCommand).ExpectUsageErrors(t, map[string]string{
 		"user revoke Group:staff": "not a single user", "user revoke *": "not a single user", "user revoke User:*": "not a single user",
 		"user revoke user:ann": `did you mean "ann"`, "user revoke \ufeffann": `did you mean "ann"`,

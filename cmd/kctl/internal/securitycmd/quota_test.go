@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
-func TestBadQuotasAreRefused(t *testing.T) {
+func TestInvalidQuotasAreRejected(t *testing.T) {
 	testkit.Tree(QuotaCommand).ExpectUsageErrors(t, map[string]string{
 		"quota set produce=1":                         "missing --user",
 		"quota set --user a --default-user produce=1": "either a single --user",

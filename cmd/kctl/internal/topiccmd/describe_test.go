@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestAbbreviatedPartitionListKeepsTheUnhealthyOnes(t *testing.T) {
+func TestTruncatedPartitionListPrefersUnhealthyPartitions(t *testing.T) {
 	var all []partitionDetail
 	for i := range int32(9) {
 		all = append(all, partitionDetail{Partition: i, Replicas: []int32{1, 2}, ISR: []int32{1, 2}})
@@ -25,7 +25,7 @@ func TestAbbreviatedPartitionListKeepsTheUnhealthyOnes(t *testing.T) {
 	}
 }
 
-func TestAcksThatAreNotReportedAreUnknown(t *testing.T) {
+func TestUnreportedProducerAcksAreShownAsUnknown(t *testing.T) {
 	if got := producerText(private.ProducerStats{WroteAgoMs: 5}); !strings.HasSuffix(got, "acks=unknown") {
 		t.Errorf("got %q", got)
 	}

@@ -2,7 +2,7 @@ package ui
 
 import "testing"
 
-func TestCommandsOfAFixCanBePasted(t *testing.T) {
+func TestWrappedAdviceCommandsCanBePasted(t *testing.T) {
 	for fix, want := range map[string]string{
 		"start it, or else wait until it is back": "> start it, or else wait until\n  it is back",
 		"if it is lost: `kctl topic delete t`.":   "> if it is lost:\n  `kctl topic delete t`.",

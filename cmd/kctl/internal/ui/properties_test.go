@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestStrayLinesOfAKeyAreNotSentAsNames(t *testing.T) {
+func TestPrivateKeyLinesAreNotSentAsPropertyNames(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "add.properties")
 	if err := os.WriteFile(file, []byte("ssl.keystore.key=-----BEGIN PRIVATE KEY-----\nMIGHCanary\n"), 0o600); err != nil {
 		t.Fatal(err)

@@ -8,7 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestSizesAndDurationsCarryUnits(t *testing.T) {
+func TestSizesAndDurationsAreParsedWithUnits(t *testing.T) {
 	for in, want := range map[string]int64{
 		"0": 0, "100": 100, "1k": 1024, "64KiB": 65536, "1.5MiB": 3 << 19, "2 GiB": 2 << 30, "1TB": 1 << 40, "7b": 7,
 	} {
@@ -36,7 +36,7 @@ func TestSizesAndDurationsCarryUnits(t *testing.T) {
 	}
 }
 
-func TestTimesAreAbsoluteOrAgo(t *testing.T) {
+func TestParseTimeAcceptsAbsoluteAndRelativeTimes(t *testing.T) {
 	now := time.Date(2026, 11, 29, 12, 0, 0, 0, time.UTC)
 	for in, want := range map[string]time.Time{
 		"now": now, "-2h": now.Add(-2 * time.Hour), "-1d": now.AddDate(0, 0, -1), "2026-01-31": time.Date(2026, 1, 31, 0, 0, 0, 0, time.UTC),
@@ -55,7 +55,7 @@ func TestTimesAreAbsoluteOrAgo(t *testing.T) {
 	}
 }
 
-func TestNumbersForPeople(t *testing.T) {
+func TestNumbersAreFormattedForDisplay(t *testing.T) {
 	var got []string
 	for _, n := range []int64{0, 1023, 1024, 1536, 1 << 20, 110 << 20, math.MaxInt64} {
 		got = append(got, FormatSize(n))

@@ -51,7 +51,7 @@ func drain(r *shareFixture, workers []*kgo.Client, n int, work func([]*kgo.Recor
 	r.want(done.Load(), n)
 }
 
-func TestShareConsumersWorkOnOnePartitionAtOnce(t *testing.T) {
+func TestShareConsumersProcessOnePartitionConcurrently(t *testing.T) {
 	const records = 3000
 	r, workers := shareWorkers(t, records, 16)
 	var deliveries [records]atomic.Int32

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-func TestGroupBeginsAtOneMomentWhileALeaderIsDown(t *testing.T) {
+func TestStartOffsetIsFixedAtSubscriptionWhileALeaderIsDown(t *testing.T) {
 	testkit.Slow(t)
 	c := karsttest.StartCluster(t, 3, append(shareOptions(), karsttest.OnDisk(t.TempDir()))...)
 	r := newShareFixture(t, c.Bootstrap(), "other")
@@ -38,7 +38,7 @@ func TestGroupBeginsAtOneMomentWhileALeaderIsDown(t *testing.T) {
 	r.want(r.session("a").next(10), "1-1#1")
 }
 
-func TestTopicThatAGroupAwaitsIsReadWhole(t *testing.T) {
+func TestTopicCreatedAfterSubscriptionIsReadFromTheBeginning(t *testing.T) {
 	r := newShareFixture(t, karsttest.Start(t, shareOptions()...).Bootstrap(), "other")
 	r.want(r.reset(0), nil) // creates the internal topics
 	r.name = "jobs"
@@ -49,7 +49,7 @@ func TestTopicThatAGroupAwaitsIsReadWhole(t *testing.T) {
 	r.await("0+2", func() any { r.heartbeat("a", 0); return r.position() })
 }
 
-func TestGroupWithoutMembersMovesPastWhatIsNoJob(t *testing.T) {
+func TestGroupWithoutMembersSkipsUndeliverableOffsets(t *testing.T) {
 	seeds := karsttest.Start(t, shareOptions()...).Bootstrap()
 	for level, want := range map[string]int{"read_committed": 4, "read_uncommitted": 2} {
 		r := newShareFixture(t, seeds, level, "share.isolation.level="+level)
