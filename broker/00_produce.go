@@ -96,7 +96,7 @@ type produce struct {
 	txnChecks []txnCheck                      // partitions whose transaction needed verification
 
 	nextWait atomic.Int32   // how many entries of waits have been given to a goroutine
-	helpers  sync.WaitGroup // see produce_helpers.go
+	helpers  sync.WaitGroup // see produce_parallel.go
 
 	waits   []produceWait // the writable partitions; after the appends, the uncommitted ones
 	waiting atomic.Int32  // pending waits, plus one while they are being registered

@@ -17,7 +17,7 @@ import (
 // Otherwise it parks: one Waiter watches all its partitions until the deadline, and the fetch reads again when woken.
 // Available are the bytes in the logs, also those that do not fit into this response. A later
 // segment and archived records are always enough, as in Kafka; the latter wake it when loaded.
-// Records that must come from the disk may be held back; see fetch_replay.go.
+// Records that must come from the disk may be held back; see fetch_replay_quota.go.
 // v0-v1 message sets of magic 0
 // v2-v3 of magic 1 (KIP-31, KIP-32)
 // v3 max bytes, the first batch whole (KIP-74)
@@ -501,4 +501,33 @@ func (f *fetch) recycle() {
 	pool := f.api.pool
 	f.api, f.call, f.session = nil, nil, nil
 	pool.Put(f)
+}
+
+// awaitPendingWrites follows the first attempt of a fetch. If the fetch has reached the end of its
+// partitions, it waits for the acknowledged records that are not visible yet, because the client may
+// stop reading at the high watermark. It then drops the attempt and returns true. A consumer that
+// is behind never waits.
+func (f *fetch) awaitPendingWrites() bool {
+	if len(f.reads) == 0 {
+		return false
+	}
+	var pending replica.PendingWrites
+	for i := range f.items {
+		switch it := &f.items[i]; {
+		case it.idle() || it.err != nil:
+		case it.res.Available > it.res.Slice.Len() || it.res.Pending != nil:
+			return false
+		default:
+			pending.AddAfter(it.part, it.res.HighWatermark)
+		}
+	}
+	if len(pending) == 0 {
+		return false
+	}
+	for i := range f.items {
+		f.items[i].dropRead()
+	}
+	f.reads = clearSlice(f.reads)
+	pending.Wait(f.call.Ctx())
+	return true
 }

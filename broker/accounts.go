@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"crypto/hmac"
 	"time"
 
 	"github.com/karstlog/karst/cluster"
@@ -8,6 +9,7 @@ import (
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/delegation"
+	"github.com/karstlog/karst/security/scram"
 )
 
 // accountsAPI serves SCRAM users, delegation tokens and the definitions of quotas.
@@ -58,4 +60,19 @@ func (h *accountsAPI) alterSecurity(
 		err = fill(s, &cmd)
 		return cmd, err
 	})
+}
+
+// checkPassword answers private.CheckPassword. It confirms a guess, so it is only for those who may
+// replace the password. The audit log gets the user's name, but not the proof.
+func (h *accountsAPI) checkPassword(c *protocol.Call, q private.CheckPasswordRequest) {
+	if err := h.authz.checkAlterCluster(c, validateOnlyMark+"compare the password of user %s", q.User); err != nil {
+		private.Deny(c, err)
+		return
+	}
+	m := scram.Mechanism(q.Mechanism)
+	resp := private.CheckPasswordResponse{Failure: KctlFailure(errNoSuchUser)}
+	if stored, ok := h.currentSecurity(c).Credential(q.User, m); ok {
+		resp = private.CheckPasswordResponse{Salt: stored.Salt, Matches: hmac.Equal(q.Proof, m.Sum(stored.StoredKey))}
+	}
+	private.CheckPassword.Reply(c, resp)
 }

@@ -1,7 +1,10 @@
 package broker
 
 import (
+	"cmp"
 	"fmt"
+	"strconv"
+	"strings"
 
 	"github.com/karstlog/karst/security/acl"
 )
@@ -177,4 +180,14 @@ func mustHavePermissions(key int16) permissionSet {
 		panic(fmt.Sprintf("broker: API %d has no row in the permissions table", key))
 	}
 	return row.needs
+}
+
+// RequestName turns an API's label in the metrics into its name in the audit log. The two differ
+// for Karst's own requests, whose labels are numbers.
+func RequestName(label string) string {
+	key, err := strconv.ParseInt(strings.TrimPrefix(label, "Private"), 10, 16)
+	if err != nil {
+		return label
+	}
+	return cmp.Or(permissions[int16(key)].name, label)
 }

@@ -2,6 +2,8 @@ package group
 
 import (
 	"errors"
+	"maps"
+	"slices"
 
 	"github.com/karstlog/karst/group/codec"
 )
@@ -57,4 +59,12 @@ func readPartitions(r *codec.Reader) (partitions []TopicPartition) {
 		}
 	}
 	return partitions
+}
+
+// Subscriptions lists the topics that the members are known to subscribe to, sorted.
+func (g *Group) Subscriptions() []string {
+	if m := g.runner.members; m != nil {
+		return m.Subscriptions()
+	}
+	return slices.Sorted(maps.Keys(g.classic.topics.names))
 }

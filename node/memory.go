@@ -2,11 +2,21 @@ package node
 
 import (
 	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // memoryLimit returns karst.memory.limit, or else the limit that Go's runtime has from GOMEMLIMIT or
@@ -36,4 +46,85 @@ func newBudget(c *config.Broker, registry prometheus.Registerer) *memory.Budget 
 		}
 	}))
 	return b
+}
+
+// The memory limit bounds requests, buffers and what is idle. Groups, live producers and partitions
+// take what they need. Once they fill the limit, Go collects garbage all the time and a container is
+// close to being killed.
+
+const (
+	memoryInterval = 2 * time.Second
+	// memoryChecks is how many checks in a row must find the heap too large before that is
+	// reported. A short burst ends sooner.
+	memoryChecks = 3
+	// ownerChecks is the number of further checks after which the largest user of memory is
+	// estimated again.
+	ownerChecks = 30
+)
+
+// watchMemory reports a live heap that stays above the limit of Go's runtime, if that has one.
+func (n *Node) watchMemory(ctx context.Context) error {
+	collectorLimit := memory.RuntimeLimit()
+	if collectorLimit == 0 {
+		return nil
+	}
+	limit := humanize.Size(cmp.Or(n.o.Config.Process.MemoryLimit, collectorLimit))
+	work, owner := failing.Task{Kind: failing.Memory}, memoryOwner{}
+	for above := 0; tick.Sleep(ctx.Done(), tick.UntilTick(time.Now(), memoryInterval)); {
+		live := memory.LiveHeap()
+		if live <= collectorLimit {
+			above = 0
+			n.failures.Report(work, nil)
+			continue
+		}
+		above++
+		if above < memoryChecks {
+			continue
+		}
+		if (above-memoryChecks)%ownerChecks == 0 {
+			owner = n.largestMemoryOwner()
+		}
+		err := fmt.Errorf("memory usage is %s and the limit is %s; the largest share is used by %s (about %s)",
+			humanize.Size(live), limit, owner.name, humanize.Size(owner.bytes))
+		n.failures.Report(work, err)
+		if above == memoryChecks {
+			n.log.Warn("the broker's memory usage exceeds its memory limit", "err", err)
+		}
+	}
+	return nil
+}
+
+type memoryOwner struct {
+	name  string
+	bytes int64
+}
+
+// largestMemoryOwner estimates which component uses the most memory. It works from counts, since a
+// heap profile would be too costly to keep. The sizes are rough, but a component that has outgrown
+// the limit is far ahead of the rest.
+func (n *Node) largestMemoryOwner() memoryOwner {
+	const perGroup, perMember, perOffset = 2 << 10, 1 << 10, 100
+	const perTxn, perReplica, perConnection = 600, 5 << 10, 30 << 10
+	var groups, replicas, producers, connections int
+	_ = n.groups.EachGroup(func(g *group.Group) { // groups that are still loading are left out
+		groups += perGroup + perMember*g.MemberCount()
+		for _, o := range g.Offsets() {
+			groups += perOffset + len(o.Metadata)
+		}
+	})
+	for _, dir := range n.dirs.Describe() {
+		for _, info := range dir.Logs {
+			if l, ok := n.dirs.Get(info.TopicPartition); ok {
+				replicas, producers = replicas+1, producers+l.ProducerCount()
+			}
+		}
+	}
+	n.server.EachConn(func(protocol.ConnUsage) { connections++ })
+	return slices.MaxFunc([]memoryOwner{
+		{"groups and their offsets", int64(groups)},
+		{"producers", int64(producers) * producer.BytesPerProducer},
+		{"transactional ids", int64(n.quorum.Image().TxnCount()) * perTxn},
+		{"partitions", int64(replicas) * perReplica},
+		{"connections", int64(connections) * perConnection},
+	}, func(a, b memoryOwner) int { return cmp.Compare(a.bytes, b.bytes) })
 }

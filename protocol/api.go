@@ -72,7 +72,7 @@ func RouteNew[R kmsg.Request](key, minVersion, maxVersion int16, newRequest func
 type apiEntry struct {
 	API
 	name     string
-	shapes   []string // the request body's layout by version (see shape.go); nil if unknown
+	shapes   []string // the request body's layout by version (see request_limits.go); nil if unknown
 	flexible int16    // first version whose header has tags
 	metrics  *apiMetrics
 }

@@ -193,3 +193,7 @@ func (c *Call) markResponded(resp any) {
 func (c *Call) responseHeaderHasTags() bool {
 	return c.version >= c.api.flexible && c.api.Key != keyAPIVersions
 }
+
+// Body returns the request's undecoded body, for a wrapper around API.Serve. It is valid until the wrapped Serve is
+// called or the call is answered.
+func (c *Call) Body() []byte { return c.body }

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Builds kctl of a release from git history, once, and prints its path. Compatibility tests run against it.
 #   scripts/released.sh COMMIT
-# test/internal/proc/released.go lists the commits.
+# test/internal/proc/releases.go lists the commits.
 # The status is 3 if the history is missing.
 set -eu
 commit=$1

@@ -85,7 +85,7 @@ type Partition struct {
 	Unverified bool
 
 	// Ingest is set while a mirror or a restore controls the partition, and producers may not
-	// write to it; see copy.go.
+	// write to it; see ingest.go.
 	Ingest *Ingest
 	Rewind Rewind
 }

@@ -1471,7 +1471,7 @@ func (x *PbCreatePartitions) GetCopy() *PbCopy {
 	return nil
 }
 
-// copy.go says what the fields mean.
+// ingest.go says what the fields mean.
 type PbCopy struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Phase         int32                  `protobuf:"varint,1,opt,name=phase" json:"phase,omitempty"`

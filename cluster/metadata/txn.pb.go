@@ -691,7 +691,7 @@ func (*PbSyncTxns) Descriptor() ([]byte, []int) {
 	return file_txn_proto_rawDescGZIP(), []int{8}
 }
 
-// PbLedger holds the decisions whose markers may not be synced yet, in snapshots; see kept.go.
+// PbLedger holds the decisions whose markers may not be synced yet, in snapshots; see txn_outcomes.go.
 type PbLedger struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ids           []*PbKept              `protobuf:"bytes,1,rep,name=ids" json:"ids,omitempty"`

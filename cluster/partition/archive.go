@@ -78,7 +78,7 @@ func (a ArchivedRange) RepairAction(in RepairInput) Action {
 
 // commonPrefixEnd returns an offset below which the log and the archive agree. It stops at the high
 // watermark, because above it the leader epochs of mirrored records do not prove that two logs are
-// equal; see copying.go.
+// equal; see ingest.go.
 func (a ArchivedRange) commonPrefixEnd(in RepairInput) int64 {
 	for _, e := range slices.Backward(in.Epochs) {
 		if own := in.EndOf(e.Epoch); own.Epoch == e.Epoch {

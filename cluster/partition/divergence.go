@@ -8,7 +8,7 @@ import (
 
 // When a follower's log diverges, the leader detects it in findDivergence and returns the end of the last epoch that
 // both may share. Follower.HandleResponse then picks the offset with divergencePoint, and checkTruncation may refuse it.
-// Package replica truncates the log, in fetcher_divergence.go.
+// Package replica truncates the log, in fetcher_response.go.
 
 // findDivergence checks the end of a follower's log against the leader's log.
 func (log LeaderLog) findDivergence(q FetchRequest, eligible bool) FetchResponse {
@@ -81,7 +81,7 @@ func (f *Follower) divergedAt(to int64, a FetchResponse, log LogState) endCompar
 
 // checkTruncation protects the committed records of a replica in the ISR or the ELR. An unclean election
 // and a recovery by the longest log leave the leader alone in the ISR, so after those the followers
-// do truncate, and set the records aside (keep.go).
+// do truncate, and set the records aside (quarantine.go).
 func (log LogState) checkTruncation(to int64) endComparison {
 	if log.Eligible && to < log.HighWatermark {
 		return endComparison{endDivergedCommitted, to}

@@ -8,7 +8,7 @@
 // watermark back, because the controller may elect them as soon as the change commits.
 //
 // A follower goes through the phases in follower.go. For each response it compares the two logs' ends
-// and their starts (start.go), and finds the records that only it has (keep.go). Follower.decide then
+// and their starts (log_start.go), and finds the records that only it has (quarantine.go). Follower.decide then
 // picks the action. DecideStrayRetention says what becomes of a log that was set aside. docs/architecture.md has
 // these rules on one screen.
 package partition
@@ -40,7 +40,7 @@ type View struct {
 	// ELR lists the eligible leader replicas beside the ISR (KIP-966). They must have all records
 	// below the high watermark, so the high watermark must not move while the ELR has members.
 	ELR []metadata.BrokerID
-	// Ingesting says that the log takes its batches from another cluster; see copying.go.
+	// Ingesting says that the log takes its batches from another cluster; see ingest.go.
 	Ingesting bool
 	// OftenTrimmed says that DeleteRecords explains a higher log start far better than a wrong
 	// retention does. Only a follower needs it.

@@ -150,3 +150,53 @@ func (l *Leader) Replicas() []ReplicaState {
 	}
 	return all
 }
+
+// A follower copies hours of records in seconds, and holds the last of them only in its page cache.
+// Once it is in the ISR, a reassignment deletes the old replica and the outcomes of completed
+// transactions are dropped from the metadata. A power cut would then take records that had been on
+// a disk for long. So a follower joins only when it has synced what the leader had synced at the
+// moment it caught up. If that offset followed the leader's later syncs, the follower might never
+// reach it.
+
+// setSyncTargetForJoin sets the offset that a follower must sync to join the ISR, when the follower
+// reaches the high watermark. It clears the offset once the follower is a member.
+func (l *Leader) setSyncTargetForJoin(f *follower, leaderSynced int64) {
+	switch {
+	case f.committed:
+		f.mustSync = 0
+	case f.committable >= l.hw && (f.mustSync == 0 || !f.mayJoinISR):
+		f.mustSync = min(leaderSynced, f.end)
+	}
+}
+
+// syncedToJoin reports whether the follower has synced enough to join the ISR.
+func (f *follower) syncedToJoin() bool { return f.synced >= f.mustSync }
+
+// SyncedEnd returns the offset below which every replica that could become the leader has synced
+// the log, so that a power cut of all of them loses nothing below it. The parameter own is the
+// offset up to which the leader has synced.
+//
+// It is -1 while there are eligible replicas outside the ISR, whose disks are unknown.
+func (l *Leader) SyncedEnd(own int64) int64 {
+	if len(l.view.ELR) > 0 {
+		return -1
+	}
+	end := min(own, l.hw)
+	for i := range l.followers {
+		if f := &l.followers[i]; f.committed || f.proposed {
+			end = min(end, f.synced, f.end) // f.end is -1 until the follower's log was compared with the leader's
+		}
+	}
+	return end
+}
+
+// FollowersSynced reports whether the followers in the ISR have synced the log up to end.
+func (l *Leader) FollowersSynced(end int64) bool {
+	for i := range l.followers {
+		f := &l.followers[i]
+		if (f.committed || f.proposed) && min(f.end, f.synced) < end {
+			return false
+		}
+	}
+	return true
+}

@@ -13,7 +13,7 @@ import (
 //
 // This file also checks each newly elected leader against the pointer. A leader that lacks archived
 // records would give their offsets to new records, so it serves no requests until it has caught up.
-// Package partition decides what such a log must do, and catch_up.go does it.
+// Package partition decides what such a log must do, and archive_catchup.go does it.
 
 // ArchivePointer returns the archive pointer that the replica has applied, or the zero Pointer if the
 // partition has no archive.

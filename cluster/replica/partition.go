@@ -133,7 +133,7 @@ type Partition struct {
 	// quarantinePending is set while records that the leader lacks are still to be set aside.
 	quarantinePending atomic.Bool
 	formerLossEpoch   int32                     // the epoch of the mark.LossPoint in the intact log that this one replaces
-	formerEnd         atomic.Pointer[formerEnd] // see witnesses.go
+	formerEnd         atomic.Pointer[formerEnd] // see loss_confirm.go
 	// reopenable is set if the partition went offline because its log could not be prepared for its
 	// role, which may work later.
 	reopenable atomic.Bool

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"errors"
+	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
@@ -92,4 +93,17 @@ func (p *Partition) adoptLeaderOffsets(f *partition.Follower, a partition.Action
 // raiseLogStart raises the log start and the agreed start to start, but not above the high watermark.
 func (p *Partition) raiseLogStart(start int64) error {
 	return p.logStartState().FollowLeader(start, start)
+}
+
+// syncToJoinLocked requests a sync of the log if this follower is outside the ISR and may join it,
+// because the leader admits a follower only after a sync. The background flush would take longer,
+// and can be switched off.
+func (p *Partition) syncToJoinLocked() {
+	r, self := p.role.Load(), p.env.self
+	if r.err != nil || slices.Contains(r.meta.ISR, self) || p.log.SyncedEnd() >= p.log.End() {
+		return
+	}
+	if slices.ContainsFunc(p.mu.peers, func(q partition.Peer) bool { return q.Broker == self && q.MayJoinISR }) {
+		p.env.requestSync(p.log)
+	}
 }

@@ -16,7 +16,7 @@ import (
 //
 // A rewind leaves only the leader eligible, and the other replicas carry it out before they follow
 // again. So a log without the file keeps its records if the partition depends on it. Any other goes
-// offline, leaves the ISR, and is set aside and copied again as in recopy.go.
+// offline, leaves the ISR, and is set aside and copied again as in rebuild.go.
 
 // beforeAnyRewind is the leader epoch in the file of an existing log that becomes a copy. The start
 // of the copy and a rewind both raise the epoch, so every rewind has a higher one.

@@ -16,7 +16,7 @@
 //
 //	observer.go  collects the deletions and outcomes from the metadata log
 //	retain.go    takes the logs out of service, and writes the notes
-//	serve.go     answers the other brokers
-//	cluster.go   asks all brokers
+//	server.go     answers the other brokers
+//	client.go   asks all brokers
 //	topic.go     merges their answers
 package retained

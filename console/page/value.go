@@ -313,3 +313,6 @@ func EscapeControls(text string) string {
 	}
 	return b.String()
 }
+
+// FormatCount writes a number for a sentence, as a cell would.
+func FormatCount(n int64) string { return withUnit(n, n) }

@@ -28,8 +28,10 @@ import (
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/consumer"
 	"github.com/karstlog/karst/group/share"
 	"github.com/karstlog/karst/group/share/store"
+	"github.com/karstlog/karst/group/streams"
 	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/internal/uuid"
@@ -280,4 +282,31 @@ func (c *Coordinator) EachGroupIn(partition int32, f func(*group.Group)) error {
 		return err
 	}
 	return s.viewGroup("", func(*group.Group) {}) // eachGroup takes a closed shard for an empty one
+}
+
+// groupLoaders lists the group types that are served besides the classic one, with their loaders.
+func (c *Coordinator) groupLoaders() map[group.Type]group.Loader {
+	return map[group.Type]group.Loader{
+		group.Consumer: consumer.Cluster{Image: c.set.Image, Config: c.Config}.Load,
+		group.Share:    share.Loader(shareEnv{c}),
+		group.Streams:  c.loadStreams,
+	}
+}
+
+// Config returns the settings in force for a group, which need not exist. The result must not be changed.
+func (c *Coordinator) Config(id string) *config.GroupConfig {
+	return c.settings.ForGroup(c.set.Image(), id)
+}
+
+// loadStreams is the group.Loader of streams groups.
+func (c *Coordinator) loadStreams(id string, now group.Now, rs group.Records) group.Membership {
+	return streams.Load(streams.Env{
+		Config: func() *config.StreamsGroup { return &c.Config(id).Streams },
+		Partitions: func(topic string) int32 {
+			if t, ok := c.set.Image().Topic(topic); ok {
+				return int32(len(t.Partitions))
+			}
+			return 0
+		},
+	}, now, rs)
 }

@@ -102,3 +102,12 @@ func (g *Group) Describe() Description {
 	}
 	return d
 }
+
+// Inputs returns the partitions, by topic, that a member's active tasks read.
+func (g *Group) Inputs(m *member) roster.Set[string] {
+	inputs := roster.Set[string]{}
+	if g.layout != nil {
+		g.addInputs(inputs, assignmentOf(m.Assigned).Active)
+	}
+	return inputs
+}

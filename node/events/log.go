@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
 )
@@ -158,4 +159,9 @@ func (l *Log) page(q private.EventQuery) (page private.Events) {
 		page.Events = append(page.Events, e.Event)
 	}
 	return page
+}
+
+// FromFinding returns the event of a finding's beginning or end.
+func FromFinding(kind private.EventKind, id string, at time.Time, f health.Finding) private.Event {
+	return f.ToEvent(private.Event{ID: id, Kind: kind, Time: at})
 }

@@ -12,7 +12,7 @@
 //	compaction*.go                  the last record of each key
 //	open.go, recovery*.go           opening after a clean shutdown or a crash
 //	segment*.go, filecache.go       segments, their indexes and their descriptors
-//	scrub.go, survey.go             searches for damage, online and offline
+//	scrub.go, corruption_scan.go             searches for damage, online and offline
 //
 // Start with Log. Each mechanism is explained at its main type or at the top of its file. The
 // comments use these terms:

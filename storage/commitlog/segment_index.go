@@ -123,7 +123,7 @@ func (s *segment) loadIndex(f vfs.File, size int64) (*memIndex, error) {
 // rest.
 //
 // Either file may have lost its end, so only the part that both cover is used, unless they are
-// sealed (see segment_seal.go). Only entries below offset trustBelow are used. That is the recovery
+// sealed (see segment_index_seal.go). Only entries below offset trustBelow are used. That is the recovery
 // point after a crash, the new end after a truncation, and otherwise noLimit.
 func (s *segment) readIndex(f vfs.File, size, trustBelow int64) (*memIndex, int64, error) {
 	x := newMemIndex()

@@ -1,8 +1,10 @@
 package commitlog
 
 import (
+	"bytes"
 	"io"
 	"math"
+	"sort"
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/diskqueue"
@@ -128,4 +130,99 @@ func (s *segment) offsetAfter(pos, from, before int64) int64 {
 		return min(b.base, before)
 	}
 	return before
+}
+
+// Subslice returns the n bytes of s that begin at index at. The result holds the file open by itself,
+// and must be released too. A part of a Slice in memory is a copy, so that it does not keep the
+// whole buffer alive.
+func (s *Slice) Subslice(at, n int) Slice {
+	if s.memory != nil {
+		return MemorySlice(new(bytes.Clone(s.bytes()[at:at+n])), 0, n)
+	}
+	s.file.state.Add(1) // s has a reference, so the file is open and counted as used
+	return Slice{file: s.file, pos: s.pos + int64(at), n: n}
+}
+
+// Extend appends to s the n bytes of o that begin at index at. s must come from Part. Extend
+// returns false and does nothing unless these bytes directly follow s in the same file, or both
+// slices are in memory.
+func (s *Slice) Extend(o *Slice, at, n int) bool {
+	if s.memory != nil && o.memory != nil {
+		*s.memory = append(*s.memory, o.bytes()[at:at+n]...)
+	} else if s.file != o.file || s.pos+int64(s.n) != o.pos+int64(at) {
+		return false
+	}
+	s.n += n
+	return true
+}
+
+// ReadAt implements io.ReaderAt, for a caller that sends the bytes through a buffer of its own.
+func (s *Slice) ReadAt(p []byte, at int64) (int, error) {
+	if s.memory != nil {
+		return bytes.NewReader(s.bytes()).ReadAt(p, at)
+	}
+	want := int(min(int64(len(p)), int64(s.n)-at))
+	if want <= 0 {
+		return 0, io.EOF
+	}
+	s.load(at, want)
+	n, err := s.file.v.ReadAt(p[:want], s.pos+at)
+	switch {
+	case n == len(p):
+		return n, nil
+	case n == want:
+		return n, io.EOF
+	case err == nil || err == io.EOF:
+		err = io.ErrUnexpectedEOF
+	}
+	return n, err
+}
+
+// TrimToBatches cuts s after its last whole batch, and returns the offset at which a reader of s
+// goes on. from and before are the offsets with which s was read. If the result is false, the batches
+// could not be walked, and s is unchanged.
+//
+// The offset is only a hint, since it rests on headers and an index without checksums.
+func (l *Log) TrimToBatches(s *Slice, from, before int64) (next int64, ok bool) {
+	if s.n == s.Available() {
+		return before, true
+	}
+	segs := l.segments.all()
+	for _, seg := range segs[segmentOf(segs, from):] {
+		if seg.file == s.file {
+			return seg.trimToBatches(s, from, before)
+		}
+	}
+	return 0, false
+}
+
+func (s *segment) trimToBatches(slice *Slice, from, before int64) (next int64, ok bool) {
+	cut := slice.pos + int64(slice.n)
+	start := max(slice.pos, s.indexedBelow(cut, max(from, s.base), before))
+	sc := newScan(slice.file.v, s.path, start, cut, s.base, lookupChunk)
+	defer sc.close()
+	sc.sparse = true
+	for h, err := sc.header(); err == nil; h, err = sc.header() {
+		sc.skip(h)
+	}
+	if sc.pos == start {
+		return 0, false
+	}
+	slice.n = int(sc.pos - slice.pos)
+	return sc.next, true
+}
+
+// indexedBelow returns the position of a late batch that ends at or below position cut, or 0. It
+// looks at the offsets in [from, before).
+func (s *segment) indexedBelow(cut, from, before int64) int64 {
+	above := from + int64(sort.Search(int(min(before-from, MaxAvailable)), func(i int) bool {
+		e, _, err := s.lookup(from + int64(i) - s.base)
+		return err != nil || int64(e.Pos) > cut
+	}))
+	last, _, err := s.lookup(above - 1 - s.base) // its batch may reach beyond cut
+	if err != nil {
+		return 0
+	}
+	earlier, _, _ := s.lookup(int64(last.Rel) - 1)
+	return int64(earlier.Pos)
 }

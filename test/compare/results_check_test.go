@@ -135,7 +135,7 @@ func TestPageHasNoBlockWithoutATest(t *testing.T) {
 	}
 	tests, _ := filepath.Glob("*_test.go") // the pattern is valid
 	written := names(`\b(?:(?:publish|conclude)\(t, |block: +)"([\w-]+)"`, tests...)
-	written = append(written, names(`Table += "([\w-]+)"`, "../zones/page_test.go")...)
+	written = append(written, names(`Table += "([\w-]+)"`, "../zones/perfpage_test.go")...)
 	placed := names(`<!-- compare:([\w-]+) -->`, manualPage)
 	for _, name := range placed {
 		if !slices.Contains(written, name) {

@@ -19,7 +19,7 @@ import (
 
 // Alarms are doctor's warnings and critical findings, ERROR lines, and the shipped alerts. During
 // a fault any alarm may be true, so the judge has only three rules. A long fault is named
-// (trials_test.go), no alarm remains after healing, and no alarm tells of lost records.
+// (long_faults_test.go), no alarm remains after healing, and no alarm tells of lost records.
 
 const lossFinding = "records-lost"
 

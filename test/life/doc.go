@@ -7,15 +7,15 @@
 // A round has some chores and one procedure. Then the faults heal, and the judge looks at the site.
 //
 // The judge knows only what clients and commands were told, and uses no logic of the broker. It
-// holds the product to the claims in claims_test.go, by four rules:
+// holds the product to the claims in invariants_test.go, by four rules:
 //
 //   - A word such as "done" or "caught up" is judged when it is said, by what a client then sees.
 //   - Too much is wrong too: a doubled record, an early or repeated job, a permission never granted.
-//   - An excuse names its subject, and ends (excuses_test.go).
+//   - An excuse names its subject, and ends (exemptions_test.go).
 //   - Time is judged generously. If the test itself is starved meanwhile, the life ends as "not
 //     judged", which is no pass. Starvation never excuses wrong data.
 //
-// wrong_test.go turns the test on itself: each binary that is wrong on purpose must be refuted.
+// mutants_test.go turns the test on itself: each binary that is wrong on purpose must be refuted.
 //
 // The seed decides the world and the order of steps and faults, but not how they interleave with
 // the brokers' work. So a seed repeats a story, and does not always repeat a failure.

@@ -30,8 +30,8 @@ type Options struct {
 	FetchBytes           int           // of a follower
 	SegmentBytes         int32
 	Journal              bool // small syncs go to the brokers' journals
-	DiskLoss             bool // see worse_disks.go
-	MisconfiguredBroker  bool // see age.go
+	DiskLoss             bool // see faults_disk_loss.go
+	MisconfiguredBroker  bool // see retention.go
 	Fsync                bool // the brokers' default is karst.durability=fsync; Draw leaves it at cache
 	MixedDurability      bool // each run of a broker draws that default, and topics change theirs
 

@@ -4,12 +4,12 @@
 // and in the end the network heals and progress is required.
 //
 // Some worlds also run transactions (package txn) and the real compactor. In the end each replica
-// must give the same table at read_committed; table.go says what a fault may take from it.
-// In others the topics are copies of a source (source.go); copy_check.go has their invariants.
-// Others have a store, and tier or back up their topics; archive_check.go has theirs.
-// Worlds with racks also choose their voters and find impaired brokers (impaired.go).
-// Where disks come back empty, older or repaired, worse_disks.go has the only rule.
-// Where one broker has other defaults or a wrong clock, age.go says what may expire.
+// must give the same table at read_committed; read_committed.go says what a fault may take from it.
+// In others the topics are copies of a source (mirror_source.go); mirror_oracle.go has their invariants.
+// Others have a store, and tier or back up their topics; archive_oracle.go has theirs.
+// Worlds with racks also choose their voters and find impaired brokers (impairment.go).
+// Where disks come back empty, older or repaired, faults_disk_loss.go has the only rule.
+// Where one broker has other defaults or a wrong clock, retention.go says what may expire.
 // handover.go has the planned leader changes that must keep records with acks=1.
 //
 // Nothing here knows the real time or starts a goroutine, so a seed replays bit for bit.

@@ -5,7 +5,7 @@
 //
 // Begin, Verify and Mark run on every broker, against its own image. A partition's leader uses them
 // to check a batch's transaction and to write the markers that the coordinator requests. It also
-// writes again the markers that were lost in a power failure; see kept.go.
+// writes again the markers that were lost in a power failure; see outcomes.go.
 package coordinator
 
 import (

@@ -7,13 +7,13 @@
 // they are, and opens the topics once all logs are complete and synced. Every step follows from the
 // metadata and the logs, so any broker may be killed at any time.
 //
-//	start.go       the requests of users; pending.go runs them
-//	choose.go      finds the backups; exact.go and takeover.go check them
+//	start.go       the requests of users; start_pending.go runs them
+//	choose_backup.go      finds the backups; exact.go and takeover.go check them
 //	scan.go        reads their batches, and goes past lost objects
-//	leader.go      copies the partitions that this broker leads
-//	adopted.go     checks the objects that a take-over leaves in the store
+//	ingest.go      copies the partitions that this broker leads
+//	takeover_verify.go     checks the objects that a take-over leaves in the store
 //	controller.go  the controller's steps
-//	groups.go      the offsets of groups, for the restore of a single topic
+//	group_offsets.go      the offsets of groups, for the restore of a single topic
 //	undelete.go    the differences for a deleted topic; undelete_logs.go chooses its logs
 //
 // Nothing expires or is compacted in the topics until they open. The controller's steps are:

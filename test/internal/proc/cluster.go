@@ -8,6 +8,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // Cluster is several brokers that belong together.
@@ -140,4 +144,40 @@ func (c *Cluster) AwaitHealth() {
 		}
 	}
 	c.MustKctl("cluster", "health", "--wait", "--brokers", strconv.Itoa(running), "--timeout", "60s")
+}
+
+// ExpectNoLoss fails the test at its end if a broker has reported that a leader lacks committed
+// records. It reads the logs, because a restart resets karst_replica_committed_truncations_total.
+func (c *Cluster) ExpectNoLoss() {
+	c.t.Cleanup(func() {
+		for i, b := range c.Brokers {
+			for line := range strings.Lines(b.Log()) {
+				if testkit.IsDataLossLogLine(line) {
+					c.t.Errorf("broker %d reports a loss that no fault explains: %s", i+1, line)
+				}
+			}
+		}
+	})
+}
+
+// DescribeQuorum asks a cluster of Karst or Kafka until it names its controller and its voters.
+func DescribeQuorum(t testing.TB, ask func(kmsg.Request) (kmsg.Response, error)) (controller int, voters []int) {
+	t.Helper()
+	var q kmsg.DescribeQuorumResponseTopicPartition
+	testkit.AwaitCostly(t, func() error {
+		resp, err := ask(&kmsg.DescribeQuorumRequest{Topics: []kmsg.DescribeQuorumRequestTopic{{
+			Topic: "__cluster_metadata", Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1),
+		}}})
+		if err != nil {
+			return err
+		}
+		for _, topic := range resp.(*kmsg.DescribeQuorumResponse).Topics {
+			q = topic.Partitions[0]
+		}
+		return testkit.ErrorUnless(q.ErrorCode == 0 && q.LeaderID > 0, "there is no controller: %+v", resp)
+	})
+	for _, v := range q.CurrentVoters {
+		voters = append(voters, int(v.ReplicaID))
+	}
+	return int(q.LeaderID), voters
 }

@@ -5,7 +5,7 @@ import java.util.concurrent.locks.LockSupport;
 import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.common.serialization.StringDeserializer;
 
-/** Three workers of spread_jobs_test.go. Arguments: bootstrap servers, group and topic, max.poll.records. */
+/** Three workers of share_distribution_test.go. Arguments: bootstrap servers, group and topic, max.poll.records. */
 public class SleepingWorkers {
     public static void main(String[] args) {
         for (int i = 0; i < 3; i++) {

@@ -1,4 +1,4 @@
-"""Three workers of spread_jobs_test.go. Arguments: bootstrap servers, and the name of group and topic."""
+"""Three workers of share_distribution_test.go. Arguments: bootstrap servers, and the name of group and topic."""
 import os
 import sys
 import threading

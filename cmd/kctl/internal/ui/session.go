@@ -167,3 +167,9 @@ func (s *Session) Exit(err error) int {
 func (s *Session) Action(run func(*Session, *cli.Context) error) cli.ActionFunc {
 	return func(c *cli.Context) error { return run(s, c) }
 }
+
+// Build identifies the binary.
+type Build struct {
+	Version, Commit, Date string
+	Modified              bool // built from a tree with changes that are not committed
+}

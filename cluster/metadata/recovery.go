@@ -1,0 +1,95 @@
+package metadata
+
+import (
+	"fmt"
+	"math"
+	"time"
+)
+
+// Metadata that was restored from a disk, or taken from a broker that was behind, has forgotten
+// which leader epochs, producer ids and producer epochs it gave out last. Logs and clients still
+// have them, and replication and deduplication take them for unique. So a recovery leaves them all
+// behind. No command can do that: the image is changed offline, and written as a snapshot.
+
+const (
+	// MinRecoveryEpochJump is the least by which a recovery raises every leader epoch. It is several times what
+	// the end of a copy adds, which the metadata may have forgotten too.
+	MinRecoveryEpochJump LeaderEpoch = 500_000
+	// idsPerEpoch is how many producer ids a recovery skips for each leader epoch.
+	idsPerEpoch = 100_000
+	// maxRecoveryAge is the highest age of metadata for which the clock is believed.
+	maxRecoveryAge = 5 * 365 * 24 * time.Hour
+)
+
+// RecoveryEpochJump returns by how much a recovery raises the leader epochs of metadata of the given age.
+//
+// The same disks may be recovered twice, and then only the clock knows of the first time. So the
+// jump grows with the age, faster than a partition changes its leader: by 17 a second after a day,
+// and by about 1 after a year. A straight line that steep would use up an int32. If the age shows a
+// wrong clock, random, from 0 to 1, takes its place.
+func RecoveryEpochJump(age time.Duration, random float64) LeaderEpoch {
+	if age <= 0 || age > maxRecoveryAge {
+		age = time.Duration(random * float64(30*24*time.Hour))
+	}
+	return MinRecoveryEpochJump + LeaderEpoch(10_000*math.Sqrt(age.Seconds()))
+}
+
+// Recovered returns the image with which a cluster goes on after a recovery. The cluster also gives
+// up its object store, in which there may be newer records.
+func (im *Image) Recovered(jump LeaderEpoch) (*Image, error) {
+	next := *im
+	next.releaseStoreOwnership()
+	highest := next.ingests.deletedEpoch
+	next.changeTopics(func(*Topic) func(*Partition) bool {
+		return func(p *Partition) bool {
+			highest = max(highest, p.LeaderEpoch)
+			p.LeaderEpoch += jump
+			return true
+		}
+	})
+	if jump < 0 || highest > math.MaxInt32-MinRecoveryEpochJump-jump {
+		return nil, fmt.Errorf("cannot increase leader epoch %d by %d: the result is out of range. The increase is "+
+			"derived from the system time, so check this machine's clock", highest, jump)
+	}
+	if next.security.InUse(IngestFeature) {
+		next.setIngestHistory(ingestHistory{next.ingests.localIDsBelow, next.ingests.deletedEpoch + jump})
+	}
+	next.takeProducerIDs(int64(jump) * idsPerEpoch)
+	next.fenceAllTxns()
+	return &next, nil
+}
+
+// takeProducerIDs moves the counter of producer ids, and returns the first id that it has passed.
+func (im *Image) takeProducerIDs(n int64) int64 {
+	first := im.nextProducerID
+	im.nextProducerID += n
+	im.checksum ^= sumNextProducerID(first) ^ sumNextProducerID(im.nextProducerID)
+	return first
+}
+
+// fenceAllTxns gives every transactional id a new producer id, which fences its producer.
+//
+// A log may be several transactions ahead of the image, so the coordinator must not end what is open
+// there. What the image knows of an unfinished transaction goes into the Ledger, where the leaders of
+// its partitions find it.
+func (im *Image) fenceAllTxns() {
+	for t := range im.Txns() {
+		if t.State == TxnOngoing {
+			k := im.unsynced.get(t.ID)
+			k.prepared = t.decision(t.Epoch)
+			k.prepared.Outcome, k.prepared.DecidedMillis = OutcomeMixed, -1
+			im.unsynced = im.unsynced.put(k)
+		}
+		if t.isOngoingOrPrepared() {
+			im.unsynced = im.unsynced.addCompletedTxn(im, t)
+		}
+		_, _ = im.putTxn(t, Txn{ // it cannot fail
+			ID: t.ID, ProducerID: im.takeProducerIDs(1), LastEpoch: -1, PreviousProducerID: -1, NextProducerID: -1,
+			TimeoutMillis: t.TimeoutMillis, StartedMillis: -1, UpdatedMillis: t.UpdatedMillis,
+		})
+	}
+}
+
+// Undecided reports whether d stands for a transaction that was ongoing in recovered metadata.
+// Revision is then the one at which it began. No release writes a marker for OutcomeMixed.
+func (d TxnDecision) Undecided() bool { return d.Outcome == OutcomeMixed && d.DecidedMillis < 0 }

@@ -1,0 +1,53 @@
+package partition
+
+import (
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+// A leader is copying while a mirror or a restore writes to it. It then appends batches with the
+// leader epochs that they have at the source. An epoch and an offset then no longer name one
+// leader's bytes: two leaders may batch the same offsets differently, or find them deleted at the
+// source. Three rules keep the replicas equal all the same:
+//
+//  1. A leader copies only after each member of the ISR has matched its log. Until then the
+//     leader's log ends where it began, so what a member has beyond that diverges as usual.
+//  2. A replica outside the ISR and the ELR is told to drop its uncommitted records first.
+//  3. A follower that still gets a batch across its end truncates to that batch's base.
+
+// CanIngest reports whether the state of the followers allows the leader to append batches from a
+// mirror or a restore (rule 1 above).
+func (l *Leader) CanIngest(now time.Time) bool {
+	unmatched := func(f follower) bool { return (f.committed || f.proposed) && f.end < 0 }
+	return l.view.hasMinISR() && len(l.view.ELR) == 0 && !l.Verifying(now) &&
+		!slices.ContainsFunc(l.followers, unmatched)
+}
+
+// CanFinishIngest reports whether a leader may end a mirror or a restore and accept producers, once it
+// has appended the markers that close open transactions. All in-sync replicas must have synced the
+// log: the metadata would survive a power cut, and nobody would copy the lost records or write the
+// lost markers again.
+func (l *Leader) CanFinishIngest(end, synced int64) bool { return l.SyncedEnd(synced) >= end }
+
+// MustDropUncommitted reports whether a follower must drop its uncommitted records before it fetches (rule 2
+// above). Its fetch must then go through ValidateFetch even if its offset and epoch match. After a copy has
+// ended, the gap in the leader epochs shows that the follower's last records were copied. After
+// a recovery they may be last copies, and the follower has compared them; see metadata_recovery.go.
+func (l *Leader) MustDropUncommitted(x Fetch, q FetchRequest) bool {
+	ended := x.HighWatermark > 0 && q.LastEpoch >= 0 && l.view.LeaderEpoch-q.LastEpoch >= metadata.EpochGap &&
+		!recoveredBetween(q.LastEpoch, l.view.LeaderEpoch)
+	if !l.view.Ingesting && !ended || q.From <= x.HighWatermark {
+		return false
+	}
+	f := l.follower(x.Broker)
+	return f != nil && f.end < 0 && !l.view.Eligible(x.Broker)
+}
+
+// straddlesLogEnd reports whether the response's first batch straddles the end of the follower's
+// log (rule 3 above). It is false for an empty log. The leader's log starts inside that batch, so
+// the empty log simply restarts at the batch.
+func (a FetchResponse) straddlesLogEnd(log LogState) bool {
+	return a.FirstBase < log.End && log.End < a.FirstEnd && log.Start < log.End
+}

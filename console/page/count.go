@@ -1,4 +1,0 @@
-package page
-
-// FormatCount writes a number for a sentence, as a cell would.
-func FormatCount(n int64) string { return withUnit(n, n) }

@@ -1,0 +1,190 @@
+package mirror
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+// A gap is a range of offsets whose records the source removed before they were copied. It may have
+// held a tombstone for a key that the local log still has, and then that key would live here for
+// ever. So a gap makes the partition suspect, and the suspicion is stored before the gap is
+// appended. It ends only with a KeyComparison, which clears it or fails the partition.
+//
+// The obvious way is to trust a copy that is less than delete.retention.ms behind. But the source
+// may have had another value at any time, as when an operator lowers it for an hour to get rid of
+// tombstones. So time decides only what the source can no longer show: the keys below its log start
+// (see StaleKeyRisk), and the markers of transactions without records there (see OpenTxnCheck).
+// The one exception is for offsets that never had a record; see follower_hidden_offsets.go.
+
+// SourceCleanup has the settings of the source's topic that decide what its cleaner removes. The
+// local ones may differ, because they follow later or not at all. With the zero value, the source
+// may remove a tombstone or a marker at once.
+type SourceCleanup struct {
+	Known, Compacts         bool // Known says that the source has shown its cleanup policy
+	DeleteRetention, MinLag time.Duration
+}
+
+const deleteRetentionMs, minCompactionLagMs = "delete.retention.ms", "min.compaction.lag.ms"
+
+// CleanupSettings returns the names of the settings that CleanupOf reads.
+func CleanupSettings() []string {
+	return []string{cleanupPolicy, deleteRetentionMs, minCompactionLagMs}
+}
+
+// CleanupOf reads a SourceCleanup from the settings of the source's topic, which may be missing.
+func CleanupOf(settings map[string]string) SourceCleanup {
+	const longest = 100 * 365 * 24 * time.Hour // well within a Duration
+	duration := func(name string) time.Duration {
+		ms, _ := strconv.ParseInt(settings[name], 10, 64) // 0 if the value is missing
+		if ms < 0 && name == deleteRetentionMs {
+			return longest
+		}
+		return time.Duration(min(ms, longest.Milliseconds())) * time.Millisecond
+	}
+	return SourceCleanup{
+		Known:           settings[cleanupPolicy] != "",
+		Compacts:        slices.Contains(policies(settings[cleanupPolicy]), "compact"),
+		DeleteRetention: duration(deleteRetentionMs), MinLag: duration(minCompactionLagMs),
+	}
+}
+
+// SetSourceCleanup tells the follower the source's settings. Call it before each call of Checked,
+// and with new values before a call of HandleFetch for which SkipsOffsets holds.
+func (f *Follower) SetSourceCleanup(c SourceCleanup) {
+	f.gaps.prevCleanup, f.gaps.cleanup = cmp.Or(f.gaps.cleanup, c), c
+}
+
+// StaleKeyRisk says that a partition may have keys that the source has deleted. The zero value says
+// that it has none.
+type StaleKeyRisk struct {
+	// Unchecked says that the keys have yet to be compared. At is then the local log's end before
+	// the first gap. It tells this suspicion from an earlier one, whose end may not be stored yet.
+	//
+	// Otherwise the keys have been compared, but the local log has some below At that the source
+	// has trimmed, so they could not be. They go when the local log start follows the source's.
+	Unchecked bool
+	At        int64
+}
+
+const uncheckedKeys = "the source removed records before they were copied, and the keys have not been " +
+	"compared with the source's yet, so deleted keys may still be here"
+
+// gapState is what a follower knows about the gaps in the local log.
+type gapState struct {
+	cleanup, prevCleanup SourceCleanup // the last two readings
+	risk                 StaleKeyRisk
+	// pastRetention says that a gap of this suspicion can have held a tombstone even if the source's
+	// settings have never changed.
+	pastRetention bool
+	// compareAt is the source's end at the last gap. A comparison before the copy has got there
+	// would be wasted, because further gaps are likely.
+	compareAt int64
+	// lastGap is the local log's end before the last gap. The transactions below it must have ended
+	// before a comparison, which reads only committed records.
+	lastGap    int64
+	comparison *KeyComparison            // nil until it has begun; a gap ends it
+	emptyAt    time.Time                 // when the local log was last given batches while it was empty
+	txnBatches map[int64]fetchedTxnBatch // by producer id
+	hasTxns    bool                      // a batch of a transaction has been fetched
+	// resumedAt is when the source last answered a check, or answered after a silence.
+	resumedAt time.Time
+	// gapAt is the time of the last suspect gap. comparisons counts those that have begun since the
+	// partition last went for backoffResetAfter without one.
+	gapAt       time.Time
+	comparisons int
+}
+
+// SetStaleKeyRisk gives a new follower the suspicion that an earlier leader has stored.
+func (f *Follower) SetStaleKeyRisk(s StaleKeyRisk) {
+	f.gaps.risk, f.gaps.pastRetention, f.gaps.compareAt = s, s.Unchecked, unknownEnd
+}
+
+// unknownEnd stands for the end of a log or a range while it is not known.
+const unknownEnd = -1
+
+// markUnchecked makes the keys unchecked, because of a gap after the local log's end.
+func (g *gapState) markUnchecked(logEnd, sourceEnd int64, pastRetention bool) {
+	g.pastRetention = g.pastRetention || pastRetention || !g.risk.Unchecked && g.risk.At > 0
+	if !g.risk.Unchecked {
+		g.risk = StaleKeyRisk{Unchecked: true, At: logEnd}
+	}
+	g.lastGap, g.compareAt, g.comparison = logEnd, sourceEnd, nil
+}
+
+// StaleKeyRisk returns what the metadata should say about the partition's keys.
+func (f *Follower) StaleKeyRisk(rules LogStartPolicy, log LogState) StaleKeyRisk {
+	switch g := &f.gaps; {
+	case g.risk.Unchecked || g.risk.At == 0:
+	case log.Start >= g.risk.At:
+		g.risk = StaleKeyRisk{}
+	case f.Verified() && !f.HasPendingTrim(rules, log): // the records are to stay after all
+		g.markUnchecked(log.End, f.source.end, true)
+	}
+	return f.gaps.risk
+}
+
+// KeysUnchecked reports whether the partition's keys have yet to be compared with the source's.
+func (f *Follower) KeysUnchecked() bool { return f.gaps.risk.Unchecked }
+
+// errRiskNotStored is the reason to wait before a gap is appended.
+var errRiskNotStored = errors.New(
+	"the source removed records before they were copied; waiting for the gap to be recorded in the metadata log")
+
+// noteGap notes that the batches which are about to be appended have a gap. trimmed says that the
+// source's log start has passed the local end. It reports whether the batches may be appended now.
+func (f *Follower) noteGap(now time.Time, trimmed bool, log LogState, local LocalLog) bool {
+	g := &f.gaps
+	keyed := log.Compacted || g.cleanup.Compacts
+	// One response shows the source's log at one moment, so it lacks no tombstone for its own
+	// records.
+	if log.Start == log.End || trimmed && !keyed {
+		return true
+	}
+	pastRetention := keyed && (trimmed ||
+		f.mayHaveExpired(now, g.emptyAt, log) && f.mayHaveExpired(now, f.writtenAfter(local), log))
+	g.markUnchecked(log.End, f.source.end, pastRetention)
+	if now.Sub(g.gapAt) >= backoffResetAfter {
+		g.comparisons = 0
+	}
+	g.gapAt = now
+	return log.StaleKeyRisk == g.risk
+}
+
+// writtenAfter returns a time after which the source has written all that the local log lacks. It
+// is zero if no such time is known.
+func (f *Follower) writtenAfter(local LocalLog) time.Time {
+	at := f.source.completeAt
+	last, err := local.Last()
+	if err != nil {
+		return at
+	}
+	// Producers choose the timestamps, so one from the future must not count.
+	written := time.UnixMilli(min(last.MaxTimestamp(), local.LastAppend().UnixMilli()))
+	if written.After(at) {
+		return written
+	}
+	return at
+}
+
+// mayHaveExpired reports whether the source may have removed a tombstone or a marker whose
+// delete.retention.ms began no earlier than since. The local setting counts too, because it follows
+// the changes that the source makes between two checks.
+func (f *Follower) mayHaveExpired(now, since time.Time, log LogState) bool {
+	return now.Sub(since) >= min(f.gaps.cleanup.DeleteRetention, log.DeleteRetention)
+}
+
+// eachBatch calls do for the complete batches of p, until it returns false.
+func eachBatch(p []byte, do func(batch.Batch) bool) {
+	for {
+		b, rest, err := batch.Next(p)
+		if err != nil || !do(b) {
+			return
+		}
+		p = rest
+	}
+}
