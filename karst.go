@@ -74,7 +74,7 @@ func New(c Config) (*Broker, error) {
 	for name, value := range c.Settings {
 		sets = append(sets, name+"="+value)
 	}
-	loaded, err := settings.Load(settings.Options{Flags: flags, Sets: sets, Embedded: true})
+	loaded, err := configload.Load(configload.Options{Flags: flags, Sets: sets, Embedded: true})
 	if err != nil {
 		return nil, err
 	}

@@ -250,7 +250,7 @@ func (p *produce) endWithoutReply() {
 
 // countWrite counts a batch that has succeeded for the topic's list of writers.
 func (p *produce) countWrite(w *produceWait) {
-	p.call.CountWrite(refusal.Write{
+	p.call.CountWrite(errorstats.Write{
 		At: p.opts.Now, Topic: w.partition.TopicID(), Partition: w.partition.Index(),
 		Records: int64(w.count), Bytes: int64(w.bytes), Acks: p.opts.Acks,
 	})

@@ -76,7 +76,7 @@ func newTxnFilter(req *kmsg.ListTransactionsRequest, now time.Time) (*txnFilter,
 	f.none = len(req.StateFilters) > 0 && len(f.states) == 0
 	if req.Version >= 2 && orEmpty(req.TransactionalIDPattern) != "" {
 		var err error
-		if f.pattern, err = pattern.CompileBounded("^(?:" + *req.TransactionalIDPattern + ")$"); err != nil {
+		if f.pattern, err = lazyregexp.CompileBounded("^(?:" + *req.TransactionalIDPattern + ")$"); err != nil {
 			return nil, err
 		}
 	}

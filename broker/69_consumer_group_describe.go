@@ -66,8 +66,8 @@ func (h *groupAPI) describeConsumerGroup(c *protocol.Call, id string) (out kmsg.
 }
 
 func describedConsumer(im *metadata.Image, m *consumer.MemberDescription) kmsg.ConsumerGroupDescribeResponseGroupMember {
-	named := func(set roster.Partitions) (a kmsg.Assignment) {
-		for _, id := range roster.TopicIDs(set) {
+	named := func(set membership.Partitions) (a kmsg.Assignment) {
+		for _, id := range membership.TopicIDs(set) {
 			if t, ok := im.TopicByID(id); ok {
 				a.TopicPartitions = append(a.TopicPartitions, kmsg.AssignmentTopicPartition{TopicID: id, Topic: t.Name, Partitions: set[id]})
 			}

@@ -61,7 +61,7 @@ func (h *shareAPI) describeShareMember(m *share.Member) kmsg.ShareGroupDescribeR
 		MemberID: m.ID, RackID: nilIfEmpty(m.RackID), MemberEpoch: m.Epoch, ClientID: m.ClientID, ClientHost: m.ClientHost,
 		SubscribedTopicNames: m.Data,
 	}
-	for _, id := range roster.TopicIDs(m.Assigned) {
+	for _, id := range membership.TopicIDs(m.Assigned) {
 		if t, ok := h.set.Image().TopicByID(id); ok {
 			out.Assignment.TopicPartitions = append(out.Assignment.TopicPartitions,
 				kmsg.ShareGroupDescribeResponseGroupMemberAssignmentTopicPartition{TopicID: id, Topic: t.Name, Partitions: m.Assigned[id]})

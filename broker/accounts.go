@@ -34,7 +34,7 @@ func (h *accountsAPI) apis() []protocol.API {
 		protocol.Route(0, 1, h.alterQuotas),
 		protocol.Route(0, 0, h.describeUsers),
 		protocol.Route(0, 0, h.alterUsers),
-		private.CheckPassword.Route(h.checkPassword),
+		kctlmsg.CheckPassword.Route(h.checkPassword),
 	}
 }
 
@@ -62,17 +62,17 @@ func (h *accountsAPI) alterSecurity(
 	})
 }
 
-// checkPassword answers private.CheckPassword. It confirms a guess, so it is only for those who may
+// checkPassword answers kctlmsg.CheckPassword. It confirms a guess, so it is only for those who may
 // replace the password. The audit log gets the user's name, but not the proof.
-func (h *accountsAPI) checkPassword(c *protocol.Call, q private.CheckPasswordRequest) {
+func (h *accountsAPI) checkPassword(c *protocol.Call, q kctlmsg.CheckPasswordRequest) {
 	if err := h.authz.checkAlterCluster(c, validateOnlyMark+"compare the password of user %s", q.User); err != nil {
-		private.Deny(c, err)
+		kctlmsg.Deny(c, err)
 		return
 	}
 	m := scram.Mechanism(q.Mechanism)
-	resp := private.CheckPasswordResponse{Failure: KctlFailure(errNoSuchUser)}
+	resp := kctlmsg.CheckPasswordResponse{Failure: KctlFailure(errNoSuchUser)}
 	if stored, ok := h.currentSecurity(c).Credential(q.User, m); ok {
-		resp = private.CheckPasswordResponse{Salt: stored.Salt, Matches: hmac.Equal(q.Proof, m.Sum(stored.StoredKey))}
+		resp = kctlmsg.CheckPasswordResponse{Salt: stored.Salt, Matches: hmac.Equal(q.Proof, m.Sum(stored.StoredKey))}
 	}
-	private.CheckPassword.Reply(c, resp)
+	kctlmsg.CheckPassword.Reply(c, resp)
 }

@@ -21,7 +21,7 @@ type Authorizer struct {
 	ACLs       func() *acl.Set // the current ones; takes no lock
 	Store      ACLStore
 	Audit      *audit.Logger
-	ErrorStats *refusal.Counters // records denied requests; may be nil
+	ErrorStats *errorstats.Counters // records denied requests; may be nil
 
 	HasGroupClaims bool // tokens give groups on this broker
 	// AuthMethods returns the kinds of login that can give a principal. It may be nil.

@@ -17,7 +17,7 @@ import (
 type pendingAudit struct {
 	log    *audit.Logger
 	call   *protocol.Call
-	intent private.RequestEffect
+	intent kctlmsg.RequestEffect
 	next   responseEntry // see Guard.setAuditEntry
 	lines  []pendingLine
 }

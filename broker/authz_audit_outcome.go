@@ -86,7 +86,7 @@ func (o *pendingAudit) setOutcome(e *audit.Event, t resultSummary) {
 	}
 	e.Error = kerr.TypedErrorForCode(t.failure.Code).Message
 	// A reason may quote a value that the detail hides.
-	hides := key == private.CreateMirrorKey || key == private.ChangeMirrorKey || strings.Contains(e.Detail, private.HiddenName)
+	hides := key == kctlmsg.CreateMirrorKey || key == kctlmsg.ChangeMirrorKey || strings.Contains(e.Detail, kctlmsg.HiddenName)
 	if t.failure.Reason != "" && !hides {
 		e.Error += ": " + t.failure.Reason
 	}
@@ -95,7 +95,7 @@ func (o *pendingAudit) setOutcome(e *audit.Event, t resultSummary) {
 // mayStillTakeEffect reports whether an error only says that the work has run out of time.
 // KctlFailure blames a missing controller for that.
 func mayStillTakeEffect(c *protocol.Call, code int16) bool {
-	return code == codeRequestTimedOut || code == codeNotController && time.Since(c.Received()) >= private.Timeout
+	return code == codeRequestTimedOut || code == codeNotController && time.Since(c.Received()) >= kctlmsg.Timeout
 }
 
 // kctlResults adds what the answers to kctl's requests tell in other ways than by their Failure.
@@ -103,27 +103,27 @@ func mayStillTakeEffect(c *protocol.Call, code int16) bool {
 func kctlResults(req kmsg.Request, resp kmsg.Response, results []protocol.ResponseError,
 ) (_ []protocol.ResponseError, inProgress bool) {
 	switch req.Key() {
-	case private.StartReassignments.Key():
-		_, a, _ := private.StartReassignments.Bodies(req, resp)
+	case kctlmsg.StartReassignments.Key():
+		_, a, _ := kctlmsg.StartReassignments.Bodies(req, resp)
 		for _, f := range a.Reassignments {
 			results = append(results, protocol.ResponseError{Code: f.Code, Reason: f.Reason})
 		}
-	case private.Remove.Key():
-		if _, a, _ := private.Remove.Bodies(req, resp); a.Cancelled {
+	case kctlmsg.Remove.Key():
+		if _, a, _ := kctlmsg.Remove.Bodies(req, resp); a.Cancelled {
 			return []protocol.ResponseError{{Code: kerr.InvalidRequest.Code, Reason: "the decommission was cancelled"}}, false
 		}
-	case private.Prune.Key():
-		if _, a, _ := private.Prune.Bodies(req, resp); len(a.Strays) > 0 {
+	case kctlmsg.Prune.Key():
+		if _, a, _ := kctlmsg.Prune.Bodies(req, resp); len(a.Strays) > 0 {
 			results = append(results, protocol.ResponseError{})
 		}
-	case private.CreateBackup.Key():
-		_, a, _ := private.CreateBackup.Bodies(req, resp)
+	case kctlmsg.CreateBackup.Key():
+		_, a, _ := kctlmsg.CreateBackup.Bodies(req, resp)
 		if a.Backup != nil && a.Backup.Partial {
 			return []protocol.ResponseError{{}, {Code: codeUnknown, Reason: "the backup is partial"}}, false
 		}
 		return results, a.Backup == nil && len(results) == 0
-	case private.StartRestore.Key():
-		if _, a, _ := private.StartRestore.Bodies(req, resp); a.Busy() {
+	case kctlmsg.StartRestore.Key():
+		if _, a, _ := kctlmsg.StartRestore.Bodies(req, resp); a.Busy() {
 			return nil, true
 		}
 	}

@@ -60,7 +60,7 @@ func (c Caller) Decide(op acl.Operation, t acl.ResourceType, name string) acl.De
 
 // RequireUndelete authorizes the restore of a deleted topic, which needs Read on its old name and
 // Create on its new one. A request for the status is not audited as a change.
-func (c Caller) RequireUndelete(q private.UndeleteRequest) error {
+func (c Caller) RequireUndelete(q kctlmsg.UndeleteRequest) error {
 	if err := c.Require(acl.Read, acl.Topic, q.Topic.Name); err != nil {
 		return fmt.Errorf("topic %.249s: %w", q.Topic.Name, err)
 	}
@@ -75,6 +75,6 @@ func (c Caller) RequireUndelete(q private.UndeleteRequest) error {
 }
 
 // RequirePurge authorizes the erasure of a deleted topic.
-func (c Caller) RequirePurge(t private.TopicRef, dryRun bool) error {
+func (c Caller) RequirePurge(t kctlmsg.TopicRef, dryRun bool) error {
 	return c.authz.checkChange(c.call, acl.Delete, acl.Topic, t.Name, markIfDryRun(dryRun, "purge"))
 }

@@ -12,7 +12,7 @@ import (
 // sent a topic id must not learn it.
 type deniedError struct {
 	principal string
-	missing   refusal.Permission
+	missing   errorstats.Permission
 }
 
 func (e *deniedError) Error() string {
@@ -34,8 +34,8 @@ func (e *deniedError) concerns(f protocol.ResponseError) bool {
 	return name == "" || name == e.missing.Resource
 }
 
-func missingPermission(q acl.Request, d acl.Decision) refusal.Permission {
-	return refusal.Permission{Operation: int8(q.Operation), ResourceType: int8(q.Type), Resource: q.Name, DenyACL: d.DenyRule()}
+func missingPermission(q acl.Request, d acl.Decision) errorstats.Permission {
+	return errorstats.Permission{Operation: int8(q.Operation), ResourceType: int8(q.Type), Resource: q.Name, DenyACL: d.DenyRule()}
 }
 
 // denialError turns a negative decision into an error, and records it for `kctl doctor`.
@@ -49,13 +49,13 @@ func (g *Authorizer) denialError(c *protocol.Call, q acl.Request, d acl.Decision
 	}
 	topicResponseCode(c, topic, err)
 	if request := permissions[c.Key()].name; q.Principal != HealthCheckPrincipal && !isToolProbe(c, request) {
-		g.ErrorStats.AddDenial(refusal.Denial{Caller: c.Caller(), Groups: q.Groups, Request: request, Permission: err.missing})
+		g.ErrorStats.AddDenial(errorstats.Denial{Caller: c.Caller(), Groups: q.Groups, Request: request, Permission: err.missing})
 	}
 	return err
 }
 
 // Denials lists the recent authorization failures that the current ACLs would cause again.
-func (g *Authorizer) Denials() (open []refusal.Denial) {
+func (g *Authorizer) Denials() (open []errorstats.Denial) {
 	if !g.enforcesACLs() {
 		return nil
 	}

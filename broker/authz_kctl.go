@@ -12,9 +12,9 @@ import (
 )
 
 // KctlAPIs wraps kctl's private APIs so that each checks its permission on the cluster, and adds
-// private.CheckACL.
+// kctlmsg.CheckACL.
 func (g *Authorizer) KctlAPIs(apis []protocol.API) []protocol.API {
-	apis = append(slices.Clone(apis), private.CheckACL.Route(aclAPI{g}.checkACL))
+	apis = append(slices.Clone(apis), kctlmsg.CheckACL.Route(aclAPI{g}.checkACL))
 	for i, api := range apis {
 		op, ok := mustHavePermissions(api.Key)[acl.Cluster]
 		if !ok { // the handler authorizes each group and topic
@@ -22,7 +22,7 @@ func (g *Authorizer) KctlAPIs(apis []protocol.API) []protocol.API {
 		}
 		apis[i].Serve = func(c *protocol.Call) {
 			if err := g.checkKctlRequest(c, op); err != nil {
-				private.Deny(c, err)
+				kctlmsg.Deny(c, err)
 				return
 			}
 			api.Serve(c)
@@ -35,14 +35,14 @@ func (g *Authorizer) KctlAPIs(apis []protocol.API) []protocol.API {
 // the detail.
 func (g *Authorizer) checkKctlRequest(c *protocol.Call, op acl.Operation) error {
 	const maxDetail = 512
-	body := private.RedactForAudit(c.Key(), c.Body())
-	if len(body) <= maxDetail && private.IsStatusPoll(c.Key(), body) {
+	body := kctlmsg.RedactForAudit(c.Key(), c.Body())
+	if len(body) <= maxDetail && kctlmsg.IsStatusPoll(c.Key(), body) {
 		op = acl.Describe
 	}
-	var intent private.RequestEffect
+	var intent kctlmsg.RequestEffect
 	// The long body of a request that will be refused is not worth decoding.
 	if g.audits() && op == acl.Alter && (len(body) <= maxDetail || g.allows(c, op, acl.Cluster, acl.ClusterName)) {
-		intent = private.EffectOf(c.Key(), c.Body())
+		intent = kctlmsg.EffectOf(c.Key(), c.Body())
 		g.pendingAuditOf(c).intent = intent
 	}
 	if intent.FirstRequest != nil {
@@ -52,10 +52,10 @@ func (g *Authorizer) checkKctlRequest(c *protocol.Call, op acl.Operation) error 
 	return g.checkChange(c, op, acl.Cluster, acl.ClusterName, detail)
 }
 
-func (h aclAPI) checkACL(c *protocol.Call, question private.CheckACLRequest) {
+func (h aclAPI) checkACL(c *protocol.Call, question kctlmsg.CheckACLRequest) {
 	q, err := parseACLQuery(question)
 	if err != nil {
-		private.CheckACL.Reply(c, private.ACLDecision{Failure: KctlFailure(err)})
+		kctlmsg.CheckACL.Reply(c, kctlmsg.ACLDecision{Failure: KctlFailure(err)})
 		return
 	}
 	if h.authz.enforcesACLs() {
@@ -66,7 +66,7 @@ func (h aclAPI) checkACL(c *protocol.Call, question private.CheckACLRequest) {
 		q.Groups = nil
 	}
 	d := h.authz.Decide(q)
-	resp := private.ACLDecision{
+	resp := kctlmsg.ACLDecision{
 		Allowed: d.Allowed, Basis: string(d.Reason), Group: d.Group(),
 		HasGroupClaims: readsGroups,
 	}
@@ -78,15 +78,15 @@ func (h aclAPI) checkACL(c *protocol.Call, question private.CheckACLRequest) {
 	}
 	if h.authz.enforcesACLs() {
 		me := aclRequestOf(c.Identity(), acl.Alter, acl.Cluster, acl.ClusterName)
-		resp.Caller = &private.Caller{
+		resp.Caller = &kctlmsg.Caller{
 			Principal: me.Principal, Groups: me.Groups, Host: me.Host,
 			SuperUser: h.authz.Decide(me).Reason == acl.SuperUser, AllowIfNoACL: h.authz.Policy.AllowIfNoACL,
 		}
 	}
-	private.CheckACL.Reply(c, resp)
+	kctlmsg.CheckACL.Reply(c, resp)
 }
 
-func parseACLQuery(in private.CheckACLRequest) (q acl.Request, err error) {
+func parseACLQuery(in kctlmsg.CheckACLRequest) (q acl.Request, err error) {
 	q = acl.Request{
 		Principal: in.Principal, Operation: acl.Operation(in.Operation), Type: acl.ResourceType(in.ResourceType), Name: in.Resource,
 	}

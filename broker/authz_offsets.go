@@ -76,7 +76,7 @@ func committedOffsets(req *kmsg.OffsetCommitRequest, im *metadata.Image) []strin
 }
 
 // RequireReset authorizes a live reset on its group, and audits it.
-func (c Caller) RequireReset(q private.ResetGroupRequest) error {
+func (c Caller) RequireReset(q kctlmsg.ResetGroupRequest) error {
 	var list auditDetails
 	for _, o := range q.Offsets {
 		list.addOffset(o.Topic, o.Partition, o.Offset)

@@ -322,7 +322,7 @@ func (w wireRequester) Request(_ context.Context, req kmsg.Request) (kmsg.Respon
 	return ask[kmsg.Response](w.wire, 0, req), nil
 }
 
-func deniedToAlice[Q, A any](s *securedBroker, m private.Method[Q, A], q Q) bool {
+func deniedToAlice[Q, A any](s *securedBroker, m kctlmsg.Method[Q, A], q Q) bool {
 	_, err := m.Call(s.t.Context(), wireRequester{s.alice}, q)
 	return errors.Is(err, kerr.ClusterAuthorizationFailed)
 }
@@ -332,16 +332,16 @@ func TestKctlRequestsNeedClusterPermissions(t *testing.T) {
 	for _, op := range []acl.Operation{acl.Create, acl.Describe, acl.Alter} {
 		s.grantOnly(allow(op, acl.Cluster, acl.ClusterName))
 		reads := []bool{
-			deniedToAlice(s, private.DescribeCluster, private.Empty{}), deniedToAlice(s, private.DescribeNode, private.Empty{}),
-			deniedToAlice(s, private.DescribeLogs, private.Empty{}),
-			deniedToAlice(s, private.CheckACL, private.CheckACLRequest{}),
-			deniedToAlice(s, private.Decommission, private.DecommissionRequest{Status: true}),
+			deniedToAlice(s, kctlmsg.DescribeCluster, kctlmsg.Empty{}), deniedToAlice(s, kctlmsg.DescribeNode, kctlmsg.Empty{}),
+			deniedToAlice(s, kctlmsg.DescribeLogs, kctlmsg.Empty{}),
+			deniedToAlice(s, kctlmsg.CheckACL, kctlmsg.CheckACLRequest{}),
+			deniedToAlice(s, kctlmsg.Decommission, kctlmsg.DecommissionRequest{Status: true}),
 		}
 		changes := []bool{
-			deniedToAlice(s, private.Drain, private.DrainRequest{}), deniedToAlice(s, private.Remove, private.RemoveRequest{}),
-			deniedToAlice(s, private.TransferRaft, private.Empty{}), deniedToAlice(s, private.Decommission, private.DecommissionRequest{}),
-			deniedToAlice(s, private.Decommission, private.DecommissionRequest{Status: true, Cancel: true}),
-			deniedToAlice(s, private.Prune, private.PruneRequest{}),
+			deniedToAlice(s, kctlmsg.Drain, kctlmsg.DrainRequest{}), deniedToAlice(s, kctlmsg.Remove, kctlmsg.RemoveRequest{}),
+			deniedToAlice(s, kctlmsg.TransferRaft, kctlmsg.Empty{}), deniedToAlice(s, kctlmsg.Decommission, kctlmsg.DecommissionRequest{}),
+			deniedToAlice(s, kctlmsg.Decommission, kctlmsg.DecommissionRequest{Status: true, Cancel: true}),
+			deniedToAlice(s, kctlmsg.Prune, kctlmsg.PruneRequest{}),
 		}
 		if slices.Contains(reads, op != acl.Create) || slices.Contains(changes, op == acl.Alter) {
 			t.Errorf("with %s: reads denied %v, changes denied %v", op, reads, changes)
@@ -371,8 +371,8 @@ func TestCheckACLReportsTheMatchingRule(t *testing.T) {
 		{"alice", "", "false   42"},
 		{"User:alice", "laptop", "false   42"},
 	} {
-		q := private.CheckACLRequest{Principal: c[0], Host: c[1], Operation: int8(acl.Write), ResourceType: int8(acl.Topic), Resource: "t"}
-		d, err := private.CheckACL.Call(t.Context(), wireRequester{s.admin}, q)
+		q := kctlmsg.CheckACLRequest{Principal: c[0], Host: c[1], Operation: int8(acl.Write), ResourceType: int8(acl.Topic), Resource: "t"}
+		d, err := kctlmsg.CheckACL.Call(t.Context(), wireRequester{s.admin}, q)
 		s.expect(c[0]+" "+c[1], []any{err, d.Allowed, d.Basis, d.ACL, d.Code}, "[<nil> "+c[2]+"]")
 	}
 }

@@ -42,7 +42,7 @@ type testBroker struct {
 	set        *replica.Set
 	im         *metadata.Image
 	srv        *protocol.Server
-	errorStats *refusal.Counters
+	errorStats *errorstats.Counters
 	faults     *vfs.Faulty
 	ids        atomic.Int64
 }
@@ -71,11 +71,11 @@ func newTestBroker(t testing.TB, o brokerOptions) *testBroker {
 		fs, path = vfs.OS(), t.TempDir()
 	}
 	var err error
-	r.dirs = logkit.OpenDirs(t, storage.DirsOptions{
+	r.dirs = replicatest.OpenDirs(t, storage.DirsOptions{
 		FS: fs, Paths: []string{path},
 		OnSynced: func(l *commitlog.Log, _ int64) { r.set.OnLogSynced(l) },
 	})
-	static := logkit.CacheDurabilitySettings()
+	static := replicatest.CacheDurabilitySettings()
 	if o.sync {
 		static = nil
 	}
@@ -96,7 +96,7 @@ func newTestBroker(t testing.TB, o brokerOptions) *testBroker {
 	if o.check > 0 {
 		r.fetch.checkInterval = o.check
 	}
-	counts := ErrorRecorder{refusal.NewCounters(time.Now, slog.New(slog.DiscardHandler), prometheus.NewRegistry()), r.set.Image}
+	counts := ErrorRecorder{errorstats.NewCounters(time.Now, slog.New(slog.DiscardHandler), prometheus.NewRegistry()), r.set.Image}
 	r.errorStats = counts.ErrorStats
 	r.srv, err = protocol.NewServer(protocol.ServerOptions{
 		ErrorStats: counts.ErrorStats, OnErrors: counts.Record, TopicName: counts.TopicName,
@@ -151,7 +151,7 @@ func (r *testBroker) ProducerID(context.Context) (int64, error) {
 func (r *testBroker) apply(cs ...metadata.Command) {
 	r.t.Helper()
 	for _, c := range cs {
-		r.im = logkit.Apply(r.t, r.im, r.set, c).Image
+		r.im = replicatest.Apply(r.t, r.im, r.set, c).Image
 	}
 }
 

@@ -95,7 +95,7 @@ func (n *testNode) start() {
 	t.Helper()
 	var err error
 	n.inc = newID()
-	n.dirs = logkit.OpenDirs(t, storage.DirsOptions{
+	n.dirs = replicatest.OpenDirs(t, storage.DirsOptions{
 		FS: n.fs, Paths: []string{n.path}, NodeID: int32(n.id),
 		OnSynced:     func(l *commitlog.Log, _ int64) { n.set.OnLogSynced(l) },
 		OnCorruption: func(l *commitlog.Log, d commitlog.Corruption) { n.set.OnCorruption(l, d) }, HighWatermarkInterval: 50 * time.Millisecond,

@@ -33,7 +33,7 @@ func topicResponseCode(c *protocol.Call, topic string, err error) int16 {
 
 // ErrorRecorder enters the errors of Kafka responses into a ledger.
 type ErrorRecorder struct {
-	ErrorStats *refusal.Counters
+	ErrorStats *errorstats.Counters
 	Image      func() *metadata.Image
 }
 
@@ -50,7 +50,7 @@ func (h ErrorRecorder) Record(c *protocol.Call, found []protocol.ResponseError) 
 	}
 	request, waited := cmp.Or(permissions[c.Key()].name, kmsg.NameForKey(c.Key())), time.Since(c.Received())
 	for _, f := range found {
-		r := refusal.ClientError{
+		r := errorstats.ClientError{
 			Caller: c.Caller(), Request: request, Error: errorName(f.Code), Reason: reasonOf(f), Waited: waited,
 			Topic: f.Topic, Partition: f.Partition, Group: f.Group, TxnID: f.TxnID, Name: f.Name,
 			BatchTooLarge: errors.As(f.Err, new(*batch.TooLargeError)),
@@ -58,9 +58,9 @@ func (h ErrorRecorder) Record(c *protocol.Call, found []protocol.ResponseError) 
 		if denied, ok := errors.AsType[*deniedError](f.Err); ok && denied.concerns(f) {
 			r.MissingPermission = denied.missing
 		}
-		r.Class = refusal.ClassOf(request, errorName(h.effectiveCode(c, f, waited)))
+		r.Class = errorstats.ClassOf(request, errorName(h.effectiveCode(c, f, waited)))
 		if !r.Class.IsClusterFault() && isToolProbe(c, request) {
-			r.Class = refusal.Expected
+			r.Class = errorstats.Expected
 		}
 		if t, ok := h.Image().Topic(f.Topic); ok && c.Key() == kmsg.Produce.Int16() {
 			r.WritesTo = t.ID
@@ -71,9 +71,9 @@ func (h ErrorRecorder) Record(c *protocol.Call, found []protocol.ResponseError) 
 
 func errorName(code int16) string {
 	if code == protocol.CodeClosed {
-		return refusal.BadRequest
+		return errorstats.BadRequest
 	}
-	return refusal.KafkaError(code)
+	return errorstats.KafkaError(code)
 }
 
 func reasonOf(f protocol.ResponseError) string {
@@ -90,7 +90,7 @@ const minClusterTimeout = 2 * time.Second
 // clients do with it, and may blame the wrong side.
 func (h ErrorRecorder) effectiveCode(c *protocol.Call, f protocol.ResponseError, waited time.Duration) int16 {
 	switch err := f.Err; {
-	case c.Ctx().Err() != nil && waited < minClusterTimeout && refusal.ClassOf("", errorName(f.Code)).IsClusterFault():
+	case c.Ctx().Err() != nil && waited < minClusterTimeout && errorstats.ClassOf("", errorName(f.Code)).IsClusterFault():
 		return codeNotAttempted // the client has hung up
 	case errors.Is(err, errLeaderUnknown):
 		return codeLeaderNotAvailable
@@ -146,5 +146,5 @@ func isToolProbe(c *protocol.Call, request string) bool {
 	case info.ClientVersion == "console" || info.ClientVersion == "mirror":
 		return true
 	}
-	return refusal.IsAdminQuery(request) || isKctlRequest(c.Key())
+	return errorstats.IsAdminQuery(request) || isKctlRequest(c.Key())
 }

@@ -14,8 +14,8 @@ func TestOnlyListedCodesCountAsClusterFailures(t *testing.T) {
 		codeShrunkAfterAppend, codeNotController, codeStorage, codeOffsetNotAvailable,
 	}
 	for _, row := range errorTable {
-		if name := errorName(row.code); refusal.ClassOf("", name).IsClusterFault() != slices.Contains(want, row.code) {
-			t.Errorf("%s has the class %v", name, refusal.ClassOf("", name))
+		if name := errorName(row.code); errorstats.ClassOf("", name).IsClusterFault() != slices.Contains(want, row.code) {
+			t.Errorf("%s has the class %v", name, errorstats.ClassOf("", name))
 		}
 	}
 }

@@ -18,7 +18,7 @@ import (
 // The audit log records every attempt. The history records only what has changed, and so reads the
 // response: only that says which entries have succeeded, and what they came to.
 type EventRecorder struct {
-	Record func(private.Event) // must not wait
+	Record func(kctlmsg.Event) // must not wait
 
 	commits recentCommits
 }
@@ -52,7 +52,7 @@ func eventBuilders() map[int16]eventBuilder {
 
 func (ch *EventRecorder) record(l *eventList) {
 	for _, e := range l.events {
-		ch.Record(private.NewChangeEvent(l.call.Identity(), l.call.ClientID(), e))
+		ch.Record(kctlmsg.NewChangeEvent(l.call.Identity(), l.call.ClientID(), e))
 	}
 }
 
@@ -64,14 +64,14 @@ func (ch *EventRecorder) onAutoCreate(c *protocol.Call) func(topic string) {
 	}
 	who, clientID := c.Identity(), c.ClientID()
 	return func(topic string) {
-		ch.Record(private.NewChangeEvent(who, clientID, topicEvent("topic-created", topic, "was created on first use")))
+		ch.Record(kctlmsg.NewChangeEvent(who, clientID, topicEvent("topic-created", topic, "was created on first use")))
 	}
 }
 
 // eventList collects the changes of one request.
 type eventList struct {
 	call   *protocol.Call
-	events []private.Event
+	events []kctlmsg.Event
 	head   string // the text of the last event without its details
 }
 
@@ -80,7 +80,7 @@ var eventListPool = sync.Pool{New: func() any { return new(eventList) }}
 
 // add notes a change, unless its error code says that it was not made. The details follow the text
 // after a colon. Consecutive changes that differ only in them, as for partitions, become one event.
-func (l *eventList) add(code int16, e private.Event, details string) {
+func (l *eventList) add(code int16, e kctlmsg.Event, details string) {
 	const maxText = 1500
 	if e.Unconfirmed = code == codeRequestTimedOut; code != codeNone && !e.Unconfirmed {
 		return
@@ -100,7 +100,7 @@ func (l *eventList) add(code int16, e private.Event, details string) {
 }
 
 // addIfTimedOut is for an error code that stands in place of all entries of a response.
-func (l *eventList) addIfTimedOut(code int16, e private.Event) {
+func (l *eventList) addIfTimedOut(code int16, e kctlmsg.Event) {
 	if code != codeNone {
 		l.add(code, e, "")
 	}
@@ -108,18 +108,18 @@ func (l *eventList) addIfTimedOut(code int16, e private.Event) {
 
 const theCluster = "the cluster"
 
-func subjectEvent(name, subject, what string) private.Event {
-	return private.Event{Name: name, Subject: subject, Text: subject + " " + what}
+func subjectEvent(name, subject, what string) kctlmsg.Event {
+	return kctlmsg.Event{Name: name, Subject: subject, Text: subject + " " + what}
 }
 
-func topicEvent(name, topic, what string) private.Event {
+func topicEvent(name, topic, what string) kctlmsg.Event {
 	e := subjectEvent(name, "topic "+topic, what)
 	e.Topic = topic
 	return e
 }
 
 // groupEvent is about a group's offsets in a topic, or about the whole group if topic is empty.
-func groupEvent(name, group, topic, what string) private.Event {
+func groupEvent(name, group, topic, what string) kctlmsg.Event {
 	if topic != "" {
 		what += " in topic " + topic
 	}
@@ -129,15 +129,15 @@ func groupEvent(name, group, topic, what string) private.Event {
 }
 
 // withSettings marks an event that needs the permission to describe settings.
-func withSettings(e private.Event) private.Event {
+func withSettings(e kctlmsg.Event) kctlmsg.Event {
 	e.Setting = true
 	return e
 }
 
 // withResources lists further resources that a reader must be allowed to describe to see the details.
-func withResources(e private.Event, t acl.ResourceType, names ...string) private.Event {
+func withResources(e kctlmsg.Event, t acl.ResourceType, names ...string) kctlmsg.Event {
 	for _, name := range names {
-		e.Names = append(e.Names, private.EventResource{Type: int8(t), Name: name})
+		e.Names = append(e.Names, kctlmsg.EventResource{Type: int8(t), Name: name})
 	}
 	return e
 }

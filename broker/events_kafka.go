@@ -275,7 +275,7 @@ func deleteShareOffsetsEvents(l *eventList, q *kmsg.DeleteShareGroupOffsetsReque
 	}
 }
 
-func (l *eventList) addACL(code int16, e private.Event, b acl.Binding) {
+func (l *eventList) addACL(code int16, e kctlmsg.Event, b acl.Binding) {
 	if b.Name != acl.Wildcard && (b.Type == acl.Topic || b.Type == acl.Group || b.Type == acl.TransactionalID) {
 		e = withResources(e, b.Type, b.Name)
 	}

@@ -17,29 +17,29 @@ import (
 
 // kctl repeats several of its requests while it waits. Only the one that begins the work counts.
 func addKctlEventBuilders(all map[int16]eventBuilder) {
-	registerKctl(all, private.Drain, drainEvents)
-	registerKctl(all, private.Decommission, decommissionEvents)
-	registerKctl(all, private.Remove, removeBrokerEvents)
-	registerKctl(all, private.TransferRaft, transferRaftEvents)
-	registerKctl(all, private.StartReassignments, startReassignmentEvents)
-	registerKctl(all, private.Prune, pruneEvents)
-	registerKctl(all, private.DismissLosses, dismissLossEvents)
-	registerKctl(all, private.DismissGroupLosses, dismissGroupLossEvents)
-	registerKctl(all, private.ResetGroup, liveResetEvents)
-	registerKctl(all, private.Revoke, revokeEvents)
-	registerKctl(all, private.CreateMirror, createMirrorEvents)
-	registerKctl(all, private.ChangeMirror, changeMirrorEvents)
-	registerKctl(all, private.MirrorFailback, mirrorFailbackEvents)
-	registerKctl(all, private.ClaimStore, claimStoreEvents)
-	registerKctl(all, private.CreateBackup, createBackupEvents)
-	registerKctl(all, private.DeleteBackup, deleteBackupEvents)
-	registerKctl(all, private.StartRestore, startRestoreEvents)
-	registerKctl(all, private.CancelRestore, cancelRestoreEvents)
-	registerKctl(all, private.Undelete, undeleteEvents)
-	registerKctl(all, private.Purge, purgeEvents)
+	registerKctl(all, kctlmsg.Drain, drainEvents)
+	registerKctl(all, kctlmsg.Decommission, decommissionEvents)
+	registerKctl(all, kctlmsg.Remove, removeBrokerEvents)
+	registerKctl(all, kctlmsg.TransferRaft, transferRaftEvents)
+	registerKctl(all, kctlmsg.StartReassignments, startReassignmentEvents)
+	registerKctl(all, kctlmsg.Prune, pruneEvents)
+	registerKctl(all, kctlmsg.DismissLosses, dismissLossEvents)
+	registerKctl(all, kctlmsg.DismissGroupLosses, dismissGroupLossEvents)
+	registerKctl(all, kctlmsg.ResetGroup, liveResetEvents)
+	registerKctl(all, kctlmsg.Revoke, revokeEvents)
+	registerKctl(all, kctlmsg.CreateMirror, createMirrorEvents)
+	registerKctl(all, kctlmsg.ChangeMirror, changeMirrorEvents)
+	registerKctl(all, kctlmsg.MirrorFailback, mirrorFailbackEvents)
+	registerKctl(all, kctlmsg.ClaimStore, claimStoreEvents)
+	registerKctl(all, kctlmsg.CreateBackup, createBackupEvents)
+	registerKctl(all, kctlmsg.DeleteBackup, deleteBackupEvents)
+	registerKctl(all, kctlmsg.StartRestore, startRestoreEvents)
+	registerKctl(all, kctlmsg.CancelRestore, cancelRestoreEvents)
+	registerKctl(all, kctlmsg.Undelete, undeleteEvents)
+	registerKctl(all, kctlmsg.Purge, purgeEvents)
 }
 
-func registerKctl[Q, A any](all map[int16]eventBuilder, m private.Method[Q, A], describe func(*eventList, Q, A)) {
+func registerKctl[Q, A any](all map[int16]eventBuilder, m kctlmsg.Method[Q, A], describe func(*eventList, Q, A)) {
 	all[m.Key()] = func(l *eventList, req kmsg.Request, resp kmsg.Response) {
 		if q, a, ok := m.Bodies(req, resp); ok {
 			describe(l, q, a)
@@ -48,7 +48,7 @@ func registerKctl[Q, A any](all map[int16]eventBuilder, m private.Method[Q, A], 
 }
 
 // failureCode returns the error code for add.
-func (l *eventList) failureCode(f private.Failure) int16 {
+func (l *eventList) failureCode(f kctlmsg.Failure) int16 {
 	switch {
 	case f.Err() == nil:
 		return codeNone
@@ -58,15 +58,15 @@ func (l *eventList) failureCode(f private.Failure) int16 {
 	return cmp.Or(f.Code, codeUnknown)
 }
 
-func brokerEvent(name string, id int32, what string) private.Event {
+func brokerEvent(name string, id int32, what string) kctlmsg.Event {
 	return subjectEvent(name, fmt.Sprint("broker ", id), what)
 }
 
-func brokerRemovedEvent(id int32) private.Event {
+func brokerRemovedEvent(id int32) kctlmsg.Event {
 	return brokerEvent("broker-removed", id, "was removed, and with it its part of the history")
 }
 
-func drainEvents(l *eventList, q private.DrainRequest, a private.ChangeResponse) {
+func drainEvents(l *eventList, q kctlmsg.DrainRequest, a kctlmsg.ChangeResponse) {
 	switch {
 	case q.DryRun || q.ContinueOnly:
 	case q.Undo:
@@ -76,7 +76,7 @@ func drainEvents(l *eventList, q private.DrainRequest, a private.ChangeResponse)
 	}
 }
 
-func decommissionEvents(l *eventList, q private.DecommissionRequest, a private.DecommissionProgress) {
+func decommissionEvents(l *eventList, q kctlmsg.DecommissionRequest, a kctlmsg.DecommissionProgress) {
 	code := l.failureCode(a.Failure)
 	switch {
 	case q.DryRun || q.Status:
@@ -92,24 +92,24 @@ func decommissionEvents(l *eventList, q private.DecommissionRequest, a private.D
 	}
 }
 
-func removeBrokerEvents(l *eventList, q private.RemoveRequest, a private.ChangeResponse) {
+func removeBrokerEvents(l *eventList, q kctlmsg.RemoveRequest, a kctlmsg.ChangeResponse) {
 	if !q.DryRun && !a.Cancelled {
 		l.add(l.failureCode(a.Failure), brokerRemovedEvent(q.Broker), "")
 	}
 }
 
-func transferRaftEvents(l *eventList, _ private.Empty, a private.ChangeResponse) {
+func transferRaftEvents(l *eventList, _ kctlmsg.Empty, a kctlmsg.ChangeResponse) {
 	l.add(l.failureCode(a.Failure), subjectEvent("controller-moved", theCluster, "got another controller"), "")
 }
 
-func startReassignmentEvents(l *eventList, q private.ReassignRequest, a private.ReassignResponse) {
+func startReassignmentEvents(l *eventList, q kctlmsg.ReassignRequest, a kctlmsg.ReassignResponse) {
 	l.addIfTimedOut(l.failureCode(a.Failure), subjectEvent("move-started", theCluster, "began to move partitions"))
 	for m, failure := range pairEntries(q.Reassignments, a.Reassignments) {
 		l.addReassignment(l.failureCode(failure), m.Topic, m.Partition, m.To)
 	}
 }
 
-func pruneEvents(l *eventList, q private.PruneRequest, a private.PruneResponse) {
+func pruneEvents(l *eventList, q kctlmsg.PruneRequest, a kctlmsg.PruneResponse) {
 	if len(q.Paths) == 0 {
 		return
 	}
@@ -119,18 +119,18 @@ func pruneEvents(l *eventList, q private.PruneRequest, a private.PruneResponse) 
 	}
 }
 
-func dismissLossEvents(l *eventList, q private.DismissLossesRequest, a private.LossList) {
+func dismissLossEvents(l *eventList, q kctlmsg.DismissLossesRequest, a kctlmsg.LossList) {
 	if len(q.IDs) > 0 {
 		what := "had " + humanize.Count(len(q.IDs), "report") + " of lost records dismissed"
 		l.add(l.failureCode(a.Failure), subjectEvent("loss-dismissed", theCluster, what), "")
 	}
 }
 
-func dismissGroupLossEvents(l *eventList, q private.DismissGroupLossesRequest, a private.ChangeResponse) {
+func dismissGroupLossEvents(l *eventList, q kctlmsg.DismissGroupLossesRequest, a kctlmsg.ChangeResponse) {
 	l.add(l.failureCode(a.Failure), groupEvent("group-loss-dismissed", q.Group, "", "had its lost records dismissed"), "")
 }
 
-func revokeEvents(l *eventList, q private.RevokeRequest, a private.RevokeResponse) {
+func revokeEvents(l *eventList, q kctlmsg.RevokeRequest, a kctlmsg.RevokeResponse) {
 	name, what := "user-revoked", "had all logins revoked"
 	if q.Delete {
 		name, what = "user-deleted", "was deleted"
@@ -140,14 +140,14 @@ func revokeEvents(l *eventList, q private.RevokeRequest, a private.RevokeRespons
 	l.add(l.failureCode(a.Failure), withSettings(subjectEvent(name, "user "+strings.TrimPrefix(q.Principal, "User:"), what)), "")
 }
 
-func mirrorEvent(name, mirror, what string) private.Event {
+func mirrorEvent(name, mirror, what string) kctlmsg.Event {
 	e := subjectEvent(name, "mirror "+mirror, what)
 	e.Mirror = mirror
 	return e
 }
 
 func mirrorSettings(settings map[string]string) string {
-	shown := private.RedactSettings(settings)
+	shown := kctlmsg.RedactSettings(settings)
 	var pairs []string
 	for _, name := range slices.Sorted(maps.Keys(shown)) {
 		pairs = append(pairs, name+"="+shown[name])
@@ -156,7 +156,7 @@ func mirrorSettings(settings map[string]string) string {
 }
 
 // addTopics is add with the first few of some topics as the details.
-func (l *eventList) addTopics(f private.Failure, e private.Event, topics []string) {
+func (l *eventList) addTopics(f kctlmsg.Failure, e kctlmsg.Event, topics []string) {
 	first := topics[:min(len(topics), 10)]
 	details := strings.Join(first, ", ")
 	if more := len(topics) - len(first); more > 0 {
@@ -165,52 +165,52 @@ func (l *eventList) addTopics(f private.Failure, e private.Event, topics []strin
 	l.add(l.failureCode(f), withResources(e, acl.Topic, first...), details)
 }
 
-func createMirrorEvents(l *eventList, q private.CreateMirrorRequest, a private.MirrorPlan) {
+func createMirrorEvents(l *eventList, q kctlmsg.CreateMirrorRequest, a kctlmsg.MirrorPlan) {
 	if !q.DryRun {
 		e := withSettings(mirrorEvent("mirror-created", q.Name, "was created"))
 		l.add(l.failureCode(a.Failure), e, mirrorSettings(q.Settings))
 	}
 }
 
-func changeMirrorEvents(l *eventList, q private.ChangeMirrorRequest, a private.ChangeMirrorResponse) {
-	e := mirrorEvent("mirror-"+string(q.Action), q.Name, map[private.MirrorAction]string{
-		private.MirrorAlter: "got new settings", private.MirrorPause: "was paused", private.MirrorResume: "was resumed",
-		private.MirrorCutover: "began a cut-over", private.MirrorCancel: "had its cut-over cancelled",
-		private.MirrorFailover: "was failed over", private.MirrorRecover: "began a recovery",
-		private.MirrorDelete: "was deleted",
+func changeMirrorEvents(l *eventList, q kctlmsg.ChangeMirrorRequest, a kctlmsg.ChangeMirrorResponse) {
+	e := mirrorEvent("mirror-"+string(q.Action), q.Name, map[kctlmsg.MirrorAction]string{
+		kctlmsg.MirrorAlter: "got new settings", kctlmsg.MirrorPause: "was paused", kctlmsg.MirrorResume: "was resumed",
+		kctlmsg.MirrorCutover: "began a cut-over", kctlmsg.MirrorCancel: "had its cut-over cancelled",
+		kctlmsg.MirrorFailover: "was failed over", kctlmsg.MirrorRecover: "began a recovery",
+		kctlmsg.MirrorDelete: "was deleted",
 	}[q.Action])
 	switch {
 	case q.DryRun:
-	case q.Action == private.MirrorAlter:
+	case q.Action == kctlmsg.MirrorAlter:
 		l.add(l.failureCode(a.Failure), withSettings(e), mirrorSettings(q.Settings))
 	default:
 		l.addTopics(a.Failure, e, a.Topics)
 	}
 }
 
-func mirrorFailbackEvents(l *eventList, q private.FailbackRequest, a private.FailbackState) {
-	what, counts := map[private.FailbackStep]string{
-		private.FailbackBegin: "began to return topics to its source", private.FailbackDone: "has returned topics to its source",
-		private.FailbackCancel: "had the return of topics cancelled",
+func mirrorFailbackEvents(l *eventList, q kctlmsg.FailbackRequest, a kctlmsg.FailbackState) {
+	what, counts := map[kctlmsg.FailbackStep]string{
+		kctlmsg.FailbackBegin: "began to return topics to its source", kctlmsg.FailbackDone: "has returned topics to its source",
+		kctlmsg.FailbackCancel: "had the return of topics cancelled",
 	}[q.Step]
 	if counts {
 		l.addTopics(a.Failure, mirrorEvent("mirror-back-"+string(q.Step), q.Name, what), q.Topics)
 	}
 }
 
-func claimStoreEvents(l *eventList, q private.ClaimStoreRequest, a private.ClaimStoreResponse) {
+func claimStoreEvents(l *eventList, q kctlmsg.ClaimStoreRequest, a kctlmsg.ClaimStoreResponse) {
 	if !q.DryRun && !a.AlreadyOwned {
 		l.add(l.failureCode(a.Failure), subjectEvent("store-claimed", "the object store", "was claimed"), "")
 	}
 }
 
 // withStableID gives the same ID to the events of requests that are repeated with one ticket.
-func withStableID(ticket string, e private.Event) private.Event {
+func withStableID(ticket string, e kctlmsg.Event) kctlmsg.Event {
 	e.ID = fmt.Sprintf("%.8x", sha256.Sum256([]byte(ticket+e.Text)))
 	return e
 }
 
-func createBackupEvents(l *eventList, q private.CreateBackupRequest, a private.CreatedBackup) {
+func createBackupEvents(l *eventList, q kctlmsg.CreateBackupRequest, a kctlmsg.CreatedBackup) {
 	if a.Backup == nil {
 		return
 	}
@@ -221,14 +221,14 @@ func createBackupEvents(l *eventList, q private.CreateBackupRequest, a private.C
 	l.add(codeNone, withStableID(q.Ticket, subjectEvent("backup-created", "backup "+a.Backup.Name, what)), "")
 }
 
-func deleteBackupEvents(l *eventList, q private.DeleteBackupRequest, a private.DeletedBackup) {
+func deleteBackupEvents(l *eventList, q kctlmsg.DeleteBackupRequest, a kctlmsg.DeletedBackup) {
 	if !q.DryRun {
 		e := subjectEvent("backup-deleted", "backup "+cmp.Or(a.Backup.Name, q.Backup), "was deleted")
 		l.add(l.failureCode(a.Failure), e, "")
 	}
 }
 
-func startRestoreEvents(l *eventList, q private.RestoreRequest, a private.RestorePlan) {
+func startRestoreEvents(l *eventList, q kctlmsg.RestoreRequest, a kctlmsg.RestorePlan) {
 	if q.DryRun || a.Waiting != "" {
 		return
 	}
@@ -243,14 +243,14 @@ func startRestoreEvents(l *eventList, q private.RestoreRequest, a private.Restor
 	l.add(l.failureCode(a.Failure), e, "from "+from)
 }
 
-func cancelRestoreEvents(l *eventList, q private.CancelRestoreRequest, a private.CancelledRestore) {
+func cancelRestoreEvents(l *eventList, q kctlmsg.CancelRestoreRequest, a kctlmsg.CancelledRestore) {
 	if !q.DryRun {
 		e := subjectEvent("restore-cancelled", "a restore", "was cancelled, and its topics were deleted")
 		l.addTopics(a.Failure, e, a.Topics)
 	}
 }
 
-func undeleteEvents(l *eventList, q private.UndeleteRequest, a private.UndeleteResponse) {
+func undeleteEvents(l *eventList, q kctlmsg.UndeleteRequest, a kctlmsg.UndeleteResponse) {
 	if q.DryRun || q.Status || a.Waiting != "" || a.Resumed {
 		return
 	}
@@ -261,7 +261,7 @@ func undeleteEvents(l *eventList, q private.UndeleteRequest, a private.UndeleteR
 	l.add(l.failureCode(a.Failure), e, "from the deleted topic "+q.Topic.Name)
 }
 
-func purgeEvents(l *eventList, q private.PurgeRequest, a private.PurgeResponse) {
+func purgeEvents(l *eventList, q kctlmsg.PurgeRequest, a kctlmsg.PurgeResponse) {
 	for i := 0; !q.DryRun && i < len(q.Topics); i++ {
 		l.add(l.failureCode(a.Failure), topicEvent("topic-purged", q.Topics[i].Name, "was purged"), strings.Join(a.Unresponsive, "; "))
 	}

@@ -59,7 +59,7 @@ func (ch *EventRecorder) watchCommit(c *protocol.Call, id string, r *group.Commi
 	}
 }
 
-func liveResetEvents(l *eventList, q private.ResetGroupRequest, a private.ResetGroupResponse) {
+func liveResetEvents(l *eventList, q kctlmsg.ResetGroupRequest, a kctlmsg.ResetGroupResponse) {
 	for i, from := range a.Previous {
 		o := q.Offsets[i]
 		l.add(codeNone, groupEvent("group-reset", q.Group, o.Topic, "got new offsets by a live reset"),

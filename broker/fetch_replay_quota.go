@@ -50,7 +50,7 @@ const (
 
 // replayQuota holds the broker's state for karst.replay.bytes.per.second.
 type replayQuota struct {
-	rateLimiter pace.Limiter
+	rateLimiter ratelimit.Limiter
 	portion     atomic.Int64 // bytes
 	readers     sync.Map     // *replayer, by the id of its connection
 	throttled   prometheus.Counter
@@ -58,7 +58,7 @@ type replayQuota struct {
 
 func newReplayQuota() *replayQuota {
 	return &replayQuota{
-		rateLimiter: pace.Limiter{Burst: 2 * maxReplayDelay}, // covers the fetch's wait and the client's pause
+		rateLimiter: ratelimit.Limiter{Burst: 2 * maxReplayDelay}, // covers the fetch's wait and the client's pause
 		throttled: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "karst_replay_throttle_seconds_total",
 			Help: "Time that consumers were delayed by the rate limit on reading old records, summed over all connections.",
@@ -72,7 +72,7 @@ func (q *Quotas) SetReplayRate(perSecond int64) { q.replays.setRate(perSecond) }
 
 func (all *replayQuota) setRate(perSecond int64) {
 	if perSecond <= 0 {
-		perSecond = pace.Unlimited
+		perSecond = ratelimit.Unlimited
 	}
 	all.portion.Store(min(max(1, perSecond/int64(time.Second/maxReplayDelay)), 1<<30))
 	all.rateLimiter.SetRate(float64(perSecond))
@@ -104,7 +104,7 @@ type replayLimiter struct {
 	all *replayQuota
 
 	mu       sync.Mutex
-	turn     pace.Position
+	turn     ratelimit.Position
 	parts    map[*replica.Partition]*replayedPartition // the partitions that the connection has replayed
 	prunedAt time.Time
 	othersAt time.Time // when it last fetched a partition that it does not replay

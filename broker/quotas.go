@@ -132,7 +132,7 @@ func (q *Quotas) admitConnection(ctx context.Context, limit quota.Limit, maxWait
 		delay = min(delay, maxRejectionDelay)
 	}
 	q.throttled.WithLabelValues(limit.Kind.String()).Add(delay.Seconds())
-	return tick.Sleep(ctx.Done(), delay) && !rejected
+	return timeutil.Sleep(ctx.Done(), delay) && !rejected
 }
 
 // Begin charges the bytes of a Produce, whatever its outcome, and throttles a client that has used up its handler time.

@@ -471,7 +471,7 @@ func TestUncommittedRecordsGoToReplicasOnly(t *testing.T) {
 	} {
 		feed := c.nodes[1].set.OpenFollowerSession(q.who)
 		feed.Fetch(replica.FollowerFetch{TopicID: id, LastEpoch: -1, SyncedEnd: -1, MaxBytes: 1 << 20})
-		reads, _ := feed.Read(partition.MainLane, 1<<20, nil)
+		reads, _ := feed.Read(replication.MainLane, 1<<20, nil)
 		if len(reads) != 1 {
 			t.Fatalf("%s: %d answers", q.name, len(reads))
 		}

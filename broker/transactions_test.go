@@ -495,6 +495,6 @@ type fetchSent chan struct{}
 
 func (f fetchSent) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
 	if key == kmsg.Fetch.Int16() {
-		tick.Wake(f)
+		timeutil.Wake(f)
 	}
 }

@@ -103,8 +103,8 @@ type Consumer struct {
 	mu       struct {
 		sync.Mutex
 		assigned map[string]map[int32]bool
-		starts   groupstart.Offsets // start positions that the next Commit stores
-		changed  chan struct{}      // closed and renewed when assigned changes
+		starts   startoffsets.Offsets // start positions that the next Commit stores
+		changed  chan struct{}        // closed and renewed when assigned changes
 		seeks    pendingSeeks
 	}
 }
@@ -126,7 +126,7 @@ func NewConsumer(o ConsumerOptions) (*Consumer, error) {
 	}
 	c.mu.seeks.to = map[topicPartition]int64{}
 	c.mu.assigned, c.mu.changed = map[string]map[int32]bool{}, make(chan struct{})
-	c.mu.starts = groupstart.Offsets{}
+	c.mu.starts = startoffsets.Offsets{}
 	// franz-go's default reset would skip records if the offset is beyond the end of the log.
 	start, reset := o.Start.offset(), kgo.NewOffset().AtStart()
 	if o.FailOutOfRange {
@@ -194,7 +194,7 @@ func (c *Consumer) groupOpts(o ConsumerOptions) []kgo.Opt {
 			c.unassign(lost)
 		}),
 	}
-	opts = append(opts, groupstart.Hook(c.onStartOffsets)...)
+	opts = append(opts, startoffsets.Hook(c.onStartOffsets)...)
 	if o.Member != "" {
 		opts = append(opts, kgo.InstanceID(o.Member))
 	}
@@ -206,8 +206,8 @@ func (c *Consumer) groupOpts(o ConsumerOptions) []kgo.Opt {
 
 // onStartOffsets commits the start offsets of the partitions for which the group has no offset yet,
 // or leaves that to Commit. Poll reports partitions that cannot be read.
-func (c *Consumer) onStartOffsets(ctx context.Context, cl *kgo.Client, starts groupstart.Offsets, _ error) {
-	if c.delivery != Manual && groupstart.Commit(ctx, cl, starts) == nil {
+func (c *Consumer) onStartOffsets(ctx context.Context, cl *kgo.Client, starts startoffsets.Offsets, _ error) {
+	if c.delivery != Manual && startoffsets.Commit(ctx, cl, starts) == nil {
 		return
 	}
 	c.mu.Lock()
@@ -223,7 +223,7 @@ func (c *Consumer) onStartOffsets(ctx context.Context, cl *kgo.Client, starts gr
 // commitStartOffsets commits the pending start offsets of the partitions whose position has not
 // moved since they were assigned.
 func (c *Consumer) commitStartOffsets(ctx context.Context) error {
-	pending := groupstart.Offsets{}
+	pending := startoffsets.Offsets{}
 	c.mu.Lock()
 	for topic, partitions := range c.mu.starts {
 		if len(partitions) > 0 {
@@ -231,14 +231,14 @@ func (c *Consumer) commitStartOffsets(ctx context.Context) error {
 		}
 	}
 	c.mu.Unlock()
-	err := groupstart.Commit(ctx, c.cl, pending)
+	err := startoffsets.Commit(ctx, c.cl, pending)
 	if err == nil {
 		c.dropStartOffsets(pending)
 	}
 	return err
 }
 
-func (c *Consumer) dropStartOffsets(of groupstart.Offsets) {
+func (c *Consumer) dropStartOffsets(of startoffsets.Offsets) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for topic, partitions := range of {
@@ -299,7 +299,7 @@ func (c *Consumer) poll(ctx context.Context, limit int) (records []*Record, errs
 	if c.group != "" && c.delivery == AtMostOnce && len(records) > 0 {
 		c.held = records // not delivered yet: the next Poll retries if the commit fails
 		if err := c.cl.CommitRecords(ctx, records...); err != nil {
-			if transient.CommitError(err) { // another member may handle them before the partition returns
+			if retriable.CommitError(err) { // another member may handle them before the partition returns
 				c.held = nil
 				c.redeliver(records)
 			}
@@ -329,7 +329,7 @@ func (c *Consumer) fetch(ctx context.Context, limit int) (records []*Record, err
 		}
 		c.mu.Unlock()
 		for _, e := range fetches.Errors() {
-			if transient.MetadataError(e) {
+			if retriable.MetadataError(e) {
 				c.report(e.Err)
 			} else if interrupted == nil || !errors.Is(e.Err, interrupted) {
 				errs = append(errs, fmt.Errorf("%s-%d: %w", e.Topic, e.Partition, e.Err))
@@ -395,7 +395,7 @@ func (c *Consumer) Run(ctx context.Context, handle func(context.Context, []*Reco
 			return errors.Join(pollErr, c.commitAtEnd(ctx))
 		}
 		if len(records) == 0 && len(errs) > 0 {
-			tick.Sleep(ctx.Done(), rejoinBackoff)
+			timeutil.Sleep(ctx.Done(), rejoinBackoff)
 		}
 		if ctx.Err() != nil {
 			return c.commitAtEnd(ctx)
@@ -409,7 +409,7 @@ func (c *Consumer) fatalErrors(ctx context.Context, errs []error) (lasting error
 		return nil
 	}
 	for _, err := range errs {
-		if transient.PollError(err) || transient.CommitError(err) {
+		if retriable.PollError(err) || retriable.CommitError(err) {
 			c.report(err)
 		} else {
 			lasting = errors.Join(lasting, err)

@@ -33,14 +33,14 @@ type outageWatch struct {
 func (w *outageWatch) OnBrokerConnect(b kgo.BrokerMetadata, took time.Duration, conn net.Conn, err error) {
 	w.clusterChecker.OnBrokerConnect(b, took, conn, err)
 	if err != nil {
-		tick.Wake(w.suspect)
+		timeutil.Wake(w.suspect)
 	}
 }
 
 // OnBrokerWrite implements kgo.HookBrokerWrite.
 func (w *outageWatch) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
 	if key == kmsg.Metadata.Int16() {
-		tick.Wake(w.suspect)
+		timeutil.Wake(w.suspect)
 	}
 }
 
@@ -59,7 +59,7 @@ func (w *outageWatch) run(cl *kgo.Client) {
 // checkUntilHealthy repeats the check until it succeeds.
 func (w *outageWatch) checkUntilHealthy(cl *kgo.Client) {
 	var o outage
-	for tick.Sleep(cl.Context().Done(), checkInterval) {
+	for timeutil.Sleep(cl.Context().Done(), checkInterval) {
 		var topics []string
 		// With a regular expression, no particular topic has to exist.
 		if regex, _ := cl.OptValue(kgo.ConsumeRegex).(bool); !regex {

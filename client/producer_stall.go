@@ -93,7 +93,7 @@ func (w *stallWatch) count(topics []string, change int) {
 }
 
 func (w *stallWatch) run(ctx context.Context) {
-	for again := true; again; again = tick.Sleep(ctx.Done(), checkInterval) {
+	for again := true; again; again = timeutil.Sleep(ctx.Done(), checkInterval) {
 		w.mu.Lock()
 		topics := slices.Collect(maps.Keys(w.stalled))
 		w.mu.Unlock()

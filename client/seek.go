@@ -103,7 +103,7 @@ func (c *Consumer) confirmSeeks(records []*Record) []*Record {
 	due := len(seeks.to) > 0 && !time.Now().Before(seeks.due)
 	if due {
 		seeks.repeats++
-		seeks.due = time.Now().Add(tick.Backoff{First: firstSeekRepeatDelay}.Delay(seeks.repeats))
+		seeks.due = time.Now().Add(timeutil.Backoff{First: firstSeekRepeatDelay}.Delay(seeks.repeats))
 	}
 	c.mu.Unlock()
 	if due {

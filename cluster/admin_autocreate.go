@@ -67,7 +67,7 @@ func (a *autoCreator) add(t controller.NewTopic, created func(name string)) bool
 	}
 	a.mu.known[t.Name] = created
 	a.mu.waiting = append(a.mu.waiting, t)
-	tick.Wake(a.wake)
+	timeutil.Wake(a.wake)
 	return true
 }
 

@@ -144,7 +144,7 @@ func (a *Admin) leaveQuorum(ctx context.Context, id metadata.BrokerID) error {
 				return &QuorumRemovalError{resp.GetFailure()}
 			}
 		}
-		if !tick.Sleep(ctx.Done(), tickInterval) {
+		if !timeutil.Sleep(ctx.Done(), tickInterval) {
 			return &QuorumRemovalError{"timed out waiting for the quorum to commit the change"}
 		}
 	}

@@ -127,10 +127,10 @@ type Evacuation struct {
 	Broker   metadata.BrokerID
 	Throttle int64                         // bytes per second; 0: none
 	Measure  func() controller.Usage       // called only to plan; nil: sizes are unknown
-	Since    *private.DecommissionProgress // see private.DecommissionRequest; nil: begin or resume
+	Since    *kctlmsg.DecommissionProgress // see kctlmsg.DecommissionRequest; nil: begin or resume
 }
 
-func (e Evacuation) plan(l *metadataLog) (controller.View, planner.Plan, error) {
+func (e Evacuation) plan(l *metadataLog) (controller.View, placement.Plan, error) {
 	var m controller.Usage
 	if e.Measure != nil {
 		m = e.Measure()
@@ -149,7 +149,7 @@ func (a *Admin) Decommission(ctx context.Context, e Evacuation) (left int, err e
 	if err := a.log.awaitLatestImage(ctx); err != nil {
 		return 0, err
 	}
-	var plan planner.Plan
+	var plan placement.Plan
 	v := a.log.view()
 	expected := v.DecommissionProgress(e.Broker)
 	left = expected.Left
@@ -196,7 +196,7 @@ func (a *Admin) Decommission(ctx context.Context, e Evacuation) (left int, err e
 // continueEvacuation starts further moves, and takes them back if the decommission was cancelled
 // while they were planned. It looks after it has written, and so does CancelDecommission, so at
 // least one of them sees the other's change.
-func (a *Admin) continueEvacuation(ctx context.Context, e Evacuation, expected private.DecommissionProgress,
+func (a *Admin) continueEvacuation(ctx context.Context, e Evacuation, expected kctlmsg.DecommissionProgress,
 	rs []controller.Reassignment,
 ) error {
 	if len(rs) == 0 {
@@ -213,7 +213,7 @@ func (a *Admin) continueEvacuation(ctx context.Context, e Evacuation, expected p
 
 // DecommissionCancelled reports whether a decommission was cancelled after it had come as far as
 // since.
-func (a *Admin) DecommissionCancelled(ctx context.Context, id metadata.BrokerID, since private.DecommissionProgress) (bool, error) {
+func (a *Admin) DecommissionCancelled(ctx context.Context, id metadata.BrokerID, since kctlmsg.DecommissionProgress) (bool, error) {
 	if err := a.log.awaitLatestImage(ctx); err != nil {
 		return false, err
 	}
@@ -287,7 +287,7 @@ func (a *Admin) CancelDecommission(ctx context.Context, id metadata.BrokerID) er
 
 // CheckDecommission returns the plan for the replicas that are not moving yet, or the reason why a
 // decommission could not be completed.
-func (a *Admin) CheckDecommission(e Evacuation) (planner.Plan, error) {
+func (a *Admin) CheckDecommission(e Evacuation) (placement.Plan, error) {
 	v, plan, err := e.plan(a.log)
 	return plan, cmp.Or(err, controller.CheckReassignments(v, plan.Reassignments), a.checkOtherVoter(e.Broker))
 }

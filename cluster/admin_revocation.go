@@ -122,7 +122,7 @@ func (s Security) confirmRevocationsOn(ctx context.Context, id metadata.BrokerID
 		if b, ok := s.admin.member.Image().Broker(id); errors.Is(err, syscall.ECONNREFUSED) && (!ok || b.Fenced) {
 			return RevocationBrokerStopped
 		}
-		if !tick.Sleep(ctx.Done(), 3*propagationPollInterval) {
+		if !timeutil.Sleep(ctx.Done(), 3*propagationPollInterval) {
 			return RevocationUnconfirmed
 		}
 	}

@@ -104,7 +104,7 @@ func (s Security) awaitPeers(ctx context.Context) {
 func (s Security) awaitPeer(ctx context.Context, id metadata.BrokerID, index uint64) {
 	for {
 		applied, err := wire.AppliedIndex.Call(ctx, s.admin.peers, id, &emptypb.Empty{})
-		if err != nil || applied.GetValue() >= index || !tick.Sleep(ctx.Done(), propagationPollInterval) {
+		if err != nil || applied.GetValue() >= index || !timeutil.Sleep(ctx.Done(), propagationPollInterval) {
 			return
 		}
 	}

@@ -8,7 +8,7 @@
 // All three parts propose through one retrying layer, so a change behaves the same on every broker.
 //
 // An impaired broker is not fenced. That would also stop the partitions that have no other replica,
-// and would hide the cause. See package impair.
+// and would hide the cause. See package impairment.
 package cluster
 
 import (
@@ -44,7 +44,7 @@ type Options struct {
 	Config    *config.Broker
 	Static    map[string]string // the settings that Config was made from
 	Logger    *slog.Logger
-	Failures  *failing.Tracker
+	Failures  *taskhealth.Tracker
 	Registry  prometheus.Registerer // nil: metrics are not registered
 	Random    io.Reader             // nil: crypto/rand
 
@@ -66,12 +66,12 @@ type Options struct {
 	// MeasureSync returns how long a small write takes to reach the slowest disk, and Load the bytes
 	// of records that this broker has handled. Either may be nil.
 	MeasureSync func() time.Duration
-	Load        func() impair.Load
+	Load        func() impairment.Load
 	// SyncOverdue reports whether a disk is behind with the syncs of its logs. It may be nil.
 	SyncOverdue func() bool
-	// PeerDefaults returns the other brokers' defaults, and WrongClocks is agree.State.WrongClocks. Both
+	// PeerDefaults returns the other brokers' defaults, and WrongClocks is expiry.State.WrongClocks. Both
 	// may be nil.
-	PeerDefaults agree.DefaultsSource
+	PeerDefaults expiry.DefaultsSource
 	WrongClocks  func() map[metadata.BrokerID]time.Duration
 	// MissingRecords reports, after log recovery, whether a log lacks records that another replica may have.
 	// MarkBehind is replica.Set.MarkBehind. Either may be nil.
@@ -126,14 +126,14 @@ func New(o Options) (*Cluster, error) {
 	m := newMember(o, lease, counts)
 	loop := newControllerLoop(o, m, counts)
 	c := &Cluster{Member: m, Admin: newAdmin(o, loop, counts), loop: loop, metrics: counts, registry: o.Registry}
-	return c, collect.Register(o.Registry, counts.collectors()...)
+	return c, promutil.Register(o.Registry, counts.collectors()...)
 }
 
 // Run creates topics and loads producer ids in the background until ctx ends. With Peers it also
 // sends heartbeats, and acts as the controller while it leads the metadata log. After
 // *ReplacedError or *MetadataDivergedError the process must stop.
 func (c *Cluster) Run(ctx context.Context) error {
-	defer collect.Unregister(c.registry, c.metrics.collectors()...)
+	defer promutil.Unregister(c.registry, c.metrics.collectors()...)
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	var wg sync.WaitGroup

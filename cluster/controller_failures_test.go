@@ -14,7 +14,7 @@ import (
 
 func TestCommandThatKeepsFailingIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		failures := failing.NewTracker()
+		failures := taskhealth.NewTracker()
 		r := registered(t, "", Options{Failures: failures})
 		term := newControllerTerm(r.loop, r.quorum.Term(), new(sync.WaitGroup))
 		propose := func(id uuid.UUID) int {
@@ -24,7 +24,7 @@ func TestCommandThatKeepsFailingIsReported(t *testing.T) {
 		if propose(uuid.UUID{1}) != 0 {
 			t.Error("one failure is reported")
 		}
-		time.Sleep(failing.FailoverGrace)
+		time.Sleep(taskhealth.FailoverGrace)
 		if propose(uuid.UUID{1}) != 1 {
 			t.Error("a lasting failure is not reported")
 		}

@@ -33,7 +33,7 @@ func (t *controllerTerm) runFailureDetector(ctx context.Context) {
 		if !t.leadsInTerm(t.term) {
 			return
 		}
-		interval := tick.UntilTick(time.Now(), idleCheckInterval)
+		interval := timeutil.UntilTick(time.Now(), idleCheckInterval)
 		if t.checkLiveness(ctx) {
 			interval = suspectCheckInterval
 		}
@@ -146,7 +146,7 @@ func (t *controllerTerm) ping(ctx context.Context, m metadata.Member) {
 	}
 	a, err := t.member.sendHeartbeat(ctx, m.Broker)
 	if err != nil {
-		tick.Sleep(ctx.Done(), tickInterval)
+		timeutil.Sleep(ctx.Done(), tickInterval)
 		return
 	}
 	if who, ok := memberOf(a.GetBroker(), a.GetIncarnation()); ok && who == m {

@@ -40,7 +40,7 @@ type controllerLoop struct {
 	config         *config.Broker
 	mono           func() time.Time
 	logger         *slog.Logger
-	failures       *failing.Tracker
+	failures       *taskhealth.Tracker
 	metrics        *metrics
 	balancer       Balancer // may be nil
 }
@@ -104,7 +104,7 @@ func (c *controllerLoop) runTerm(ctx context.Context, term uint64) {
 		case <-c.log.impairments.changed:
 			t.avoidImpaired(ctx)
 		case <-level.C:
-			level.Reset(tick.UntilTick(time.Now(), tickInterval))
+			level.Reset(timeutil.UntilTick(time.Now(), tickInterval))
 			t.storeMinLevel(ctx)
 		case <-tidy.C:
 			t.runMaintenance(ctx)
@@ -239,8 +239,8 @@ func (t *controllerTerm) proposeAndReport(ctx context.Context, cmds []metadata.C
 // reportOutcome passes the outcome of a change that the controller made on its own initiative to
 // the failure tracker. A failed change is not necessarily tried again.
 func (t *controllerTerm) reportOutcome(change string, err error) {
-	t.failures.Report(failing.Task{
-		Kind: failing.Controller, Name: change, Owner: t, Grace: failing.FailoverGrace, Expiry: failing.RetryExpiry,
+	t.failures.Report(taskhealth.Task{
+		Kind: taskhealth.Controller, Name: change, Owner: t, Grace: taskhealth.FailoverGrace, Expiry: taskhealth.RetryExpiry,
 	}, err)
 }
 
@@ -277,7 +277,7 @@ func (t *controllerTerm) repairPartitions(ctx context.Context, d metadata.Delta)
 	}
 	urgent := slices.DeleteFunc(changes, v.NeedsHandover)
 	if len(urgent) < len(changes) {
-		tick.Wake(t.plannedRepairs)
+		timeutil.Wake(t.plannedRepairs)
 	}
 	_, t.repairFailed = t.alterPartitions(ctx, unplanned, urgent)
 	t.leaderless = t.leaderless || len(d.Brokers)+len(d.Topics) > 0

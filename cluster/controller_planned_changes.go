@@ -29,7 +29,7 @@ func (t *controllerTerm) runPlannedChanges(ctx context.Context) {
 		select {
 		case changes := <-t.preferredElections:
 			if applied, _ := t.alterPartitions(ctx, optional, changes); applied {
-				tick.Wake(t.electionsApplied)
+				timeutil.Wake(t.electionsApplied)
 			}
 		case <-t.plannedRepairs:
 			repair()
@@ -89,7 +89,7 @@ func isPostponed(err error) bool {
 
 // handoverBackoff spaces the attempts at an automatic leader change, because each attempt delays
 // writes with acks=1.
-var handoverBackoff = tick.Backoff{First: rebalanceInterval, Max: 5 * time.Minute}
+var handoverBackoff = timeutil.Backoff{First: rebalanceInterval, Max: 5 * time.Minute}
 
 // postponedChanges has the automatic leader changes whose handovers have failed. An entry ends with
 // its partition epoch, so a successor that rejoins the ISR gets a new attempt immediately.

@@ -96,7 +96,7 @@ func (m *Member) collectLogEnds(ctx context.Context, im *metadata.Image, of []co
 	})
 }
 
-// markBehind gives mark.ElectedOutOfSync to the logs that are about to be elected. It returns those that have
+// markBehind gives incomplete.ElectedOutOfSync to the logs that are about to be elected. It returns those that have
 // the mark.
 func (m *Member) markBehind(ctx context.Context, im *metadata.Image, leaders map[controller.TopicPartition]metadata.BrokerID,
 ) map[controller.TopicPartition][]controller.LogEnd {
@@ -136,7 +136,7 @@ func (m *Member) queryReplicas(ctx context.Context, im *metadata.Image, of []con
 			if e.GetKnown() || e.GetUnservable() {
 				ends[p] = append(ends[p], controller.LogEnd{
 					Replica: from, Epoch: metadata.LeaderEpoch(e.GetEpoch()), End: e.GetEnd(),
-					HighWatermark: e.GetHighWatermark(), Causes: mark.Causes(e.GetCauses()),
+					HighWatermark: e.GetHighWatermark(), Causes: incomplete.Causes(e.GetCauses()),
 					FirstHole:  e.GetFirstHole(),
 					Unservable: e.GetUnservable(), BeforeCorruption: e.GetFormer(),
 				})

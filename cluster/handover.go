@@ -40,7 +40,7 @@ type submitFunc func(context.Context, []metadata.Command) []error
 
 // changeProposer proposes the partition changes of one operation, such as a drain or an election.
 // All partitions of a required operation, and all its retries after conflicts, together wait at
-// most partition.HandoverWait.
+// most replication.HandoverWait.
 type changeProposer struct {
 	log    *metadataLog
 	kind   changeKind

@@ -21,31 +21,31 @@ const (
 	transferRetryInterval = 2 * time.Second
 )
 
-// impairments runs package impair on this broker.
+// impairments runs package impairment on this broker.
 type impairments struct {
-	state   atomic.Pointer[impair.State] // never nil
-	changed chan struct{}                // capacity 1: the verdict asks for other steps
+	state   atomic.Pointer[impairment.State] // never nil
+	changed chan struct{}                    // capacity 1: the verdict asks for other steps
 	mu      struct {
 		sync.Mutex
-		observer  impair.Observer
-		detector  *impair.Detector
+		observer  impairment.Observer
+		detector  *impairment.Detector
 		updatedAt time.Time // when state was last renewed
 	}
 }
 
 func newImpairments() *impairments {
 	s := &impairments{changed: make(chan struct{}, 1)}
-	s.state.Store(&impair.State{})
-	s.mu.detector = impair.NewDetector()
+	s.state.Store(&impairment.State{})
+	s.mu.detector = impairment.NewDetector()
 	return s
 }
 
 // Impaired returns the controller's last verdict on brokers and links. It takes no lock.
-func (m *Member) Impaired() *impair.State { return m.log.impairments.state.Load() }
+func (m *Member) Impaired() *impairment.State { return m.log.impairments.state.Load() }
 
 // Impairments is Impaired for reports. fresh is false if this broker has not heard from a
 // controller for some seconds, so that the present state is unknown.
-func (m *Member) Impairments() (s impair.State, fresh bool) {
+func (m *Member) Impairments() (s impairment.State, fresh bool) {
 	x := m.log.impairments
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -53,7 +53,7 @@ func (m *Member) Impairments() (s impair.State, fresh bool) {
 }
 
 // observe calls f with the Observer and the time, under the lock.
-func (m *Member) observe(f func(o *impair.Observer, now time.Time)) {
+func (m *Member) observe(f func(o *impairment.Observer, now time.Time)) {
 	x := m.log.impairments
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -61,19 +61,19 @@ func (m *Member) observe(f func(o *impair.Observer, now time.Time)) {
 }
 
 // ownReport returns what this broker has measured.
-func (m *Member) ownReport() (r impair.Report) {
-	m.observe(func(o *impair.Observer, _ time.Time) { r = o.Report() })
+func (m *Member) ownReport() (r impairment.Report) {
+	m.observe(func(o *impairment.Observer, _ time.Time) { r = o.Report() })
 	switch {
 	case m.o.MetadataProblem() != nil:
-		r.DiskFault = impair.MetadataUnwritable
+		r.DiskFault = impairment.MetadataUnwritable
 	case m.o.CannotWrite != nil && m.o.CannotWrite():
-		r.DiskFault = impair.LogDirUnwritable
+		r.DiskFault = impairment.LogDirUnwritable
 	}
 	return r
 }
 
 // recordReport passes the report of a registered process to the Judge.
-func (m *Member) recordReport(from metadata.Member, r impair.Report) {
+func (m *Member) recordReport(from metadata.Member, r impairment.Report) {
 	x := m.log.impairments
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -84,7 +84,7 @@ func (m *Member) recordReport(from metadata.Member, r impair.Report) {
 
 // adoptImpairments stores the verdict of another broker that is the controller. Every broker needs it,
 // because each one chooses leaders, places new partitions and admits followers.
-func (m *Member) adoptImpairments(s impair.State) {
+func (m *Member) adoptImpairments(s impairment.State) {
 	x := m.log.impairments
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -97,7 +97,7 @@ func (m *Member) adoptImpairments(s impair.State) {
 // controller with a slow disk must find that out while its proposals wait.
 func (t *controllerTerm) runImpairmentDetector(ctx context.Context) {
 	var transferring atomic.Bool
-	for tick.Sleep(ctx.Done(), tick.UntilTick(time.Now(), impair.TickInterval)) && t.leadsInTerm(t.term) {
+	for timeutil.Sleep(ctx.Done(), timeutil.UntilTick(time.Now(), impairment.TickInterval)) && t.leadsInTerm(t.term) {
 		if successor := t.evaluateImpairments(); successor != metadata.NoBroker && !transferring.Swap(true) {
 			t.work.Go(func() {
 				defer transferring.Store(false)
@@ -111,7 +111,7 @@ func (t *controllerTerm) evaluateImpairments() (successor metadata.BrokerID) {
 	m, x, v := t.member, t.log.impairments, t.log.view()
 	m.recordReport(metadata.Member{Broker: v.Self, Incarnation: m.Incarnation()}, m.ownReport())
 	layers := v.Layers()
-	c := impair.Cluster{
+	c := impairment.Cluster{
 		Self: v.Self, Brokers: v.Image.Brokers(),
 		ReportOnly: !layers.BrokerBool(metadata.AvoidImpairedSetting),
 	}
@@ -131,12 +131,12 @@ func (t *controllerTerm) evaluateImpairments() (successor metadata.BrokerID) {
 	x.mu.Unlock()
 	if !s.SameImpairments(before) {
 		logImpairmentChanges(t.logger, before, &s)
-		tick.Wake(x.changed)
+		timeutil.Wake(x.changed)
 	}
 	return successor
 }
 
-func logImpairmentChanges(log *slog.Logger, before, now *impair.State) {
+func logImpairmentChanges(log *slog.Logger, before, now *impairment.State) {
 	for _, b := range now.Brokers {
 		if was, _ := before.Broker(b.ID); was.Cause != b.Cause {
 			log.Warn("broker is impaired", "broker", b.ID, "cause", string(b.Cause), "evidence", b.Evidence)
@@ -168,7 +168,7 @@ func (t *controllerTerm) transferLeadership(ctx context.Context, successor metad
 	if err := t.quorum.TransferLeadershipTo(ctx, successor); err != nil {
 		t.logger.Warn("failed to transfer the controller role", "err", err)
 	}
-	tick.Sleep(ctx.Done(), transferRetryInterval)
+	timeutil.Sleep(ctx.Done(), transferRetryInterval)
 }
 
 // avoidImpaired moves leaderships and ISRs away from impaired brokers and links.

@@ -57,7 +57,7 @@ func newMember(o Options, lease *Lease, counts *metrics) *Member {
 	return m
 }
 
-// Peers calls the other brokers' cluster ports. *link.Transport implements it.
+// Peers calls the other brokers' cluster ports. *transport.Transport implements it.
 type Peers interface {
 	wire.Caller
 	// CallUrgent is Call on a connection of its own. Listens reports whether a broker's port accepts
@@ -138,7 +138,7 @@ func (m *Member) Register(ctx context.Context, b metadata.Broker) error {
 				continue
 			}
 		}
-		if !tick.Sleep(ctx.Done(), tickInterval) {
+		if !timeutil.Sleep(ctx.Done(), tickInterval) {
 			return err
 		}
 	}
@@ -162,7 +162,7 @@ func (m *Member) recordRegistration(cmd metadata.RegisterBroker, complete bool) 
 		m.mu.intactSince = min(m.mu.intactSince, m.o.Startup.IntactSince)
 	}
 	m.mu.Unlock()
-	tick.Wake(m.joined)
+	timeutil.Wake(m.joined)
 }
 
 func (m *Member) registration(b metadata.Broker) (metadata.RegisterBroker, error) {

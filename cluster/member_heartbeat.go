@@ -44,7 +44,7 @@ func (e *ReplacedError) Error() string {
 // that one learns of it from its probes.
 func (m *Member) runHeartbeats(ctx context.Context) error {
 	leader := m.o.BrokerID
-	timer := time.NewTimer(tick.UntilTick(time.Now(), heartbeatInterval))
+	timer := time.NewTimer(timeutil.UntilTick(time.Now(), heartbeatInterval))
 	defer timer.Stop()
 	for {
 		select {
@@ -52,7 +52,7 @@ func (m *Member) runHeartbeats(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-		timer.Reset(tick.UntilTick(time.Now(), heartbeatInterval))
+		timer.Reset(timeutil.UntilTick(time.Now(), heartbeatInterval))
 		probed := m.probedController.Swap(nil)
 		if id, ok := m.Leader(); ok {
 			leader = id
@@ -88,7 +88,7 @@ func (m *Member) runHeartbeats(ctx context.Context) error {
 // connections that the controller opens.
 func (m *Member) recordControllerContact(index uint64) {
 	_, known := m.Leader()
-	m.observe(func(o *impair.Observer, now time.Time) {
+	m.observe(func(o *impairment.Observer, now time.Time) {
 		if o.RecordApplied(m.Image().Index(), index, now) && known {
 			m.lease.recordPeerContact()
 		}

@@ -46,7 +46,7 @@ func (m *Member) ChangeISR(ctx context.Context, changes []controller.ISRChange) 
 	return errs
 }
 
-// markSuccessors gives mark.ElectedOutOfSync to the successors that were not in sync. It returns the indexes
+// markSuccessors gives incomplete.ElectedOutOfSync to the successors that were not in sync. It returns the indexes
 // of the changes for which that has failed.
 func (m *Member) markSuccessors(ctx context.Context, v controller.View, changes []controller.ISRChange) map[int]bool {
 	self := metadata.Member{Broker: m.o.BrokerID}

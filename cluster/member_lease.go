@@ -72,7 +72,7 @@ func (l *Lease) Renew(since time.Time) { l.requestRenewal(max(1, int64(since.Sub
 func (l *Lease) requestRenewal(at int64) {
 	for old := l.wanted.Load(); at > max(old, l.confirmed.Load()); old = l.wanted.Load() {
 		if l.wanted.CompareAndSwap(old, at) {
-			tick.Wake(l.wake)
+			timeutil.Wake(l.wake)
 		}
 	}
 }
@@ -118,7 +118,7 @@ func (l *Lease) pauseBefore(now int64) int64 {
 // run records the time every tickInterval, so that a longer gap shows a pause, until ctx ends.
 func (l *Lease) run(ctx context.Context) {
 	l.lastTick.CompareAndSwap(0, l.now())
-	timer := time.NewTimer(tick.UntilTick(time.Now(), tickInterval))
+	timer := time.NewTimer(timeutil.UntilTick(time.Now(), tickInterval))
 	defer timer.Stop()
 	for {
 		select {
@@ -128,7 +128,7 @@ func (l *Lease) run(ctx context.Context) {
 			return
 		}
 		l.recordTick()
-		timer.Reset(tick.UntilTick(time.Now(), tickInterval))
+		timer.Reset(timeutil.UntilTick(time.Now(), tickInterval))
 	}
 }
 
@@ -153,7 +153,7 @@ func (m *Member) runLease(ctx context.Context) {
 			if m.confirmWithController(ctx) {
 				l.confirmed.Store(began)
 			} else {
-				tick.Sleep(ctx.Done(), retryInterval)
+				timeutil.Sleep(ctx.Done(), retryInterval)
 			}
 			if now := l.pauseTotals(); now.pauses > logged.pauses && now.at.Sub(logged.at) >= pauseLogInterval {
 				m.o.Logger.Warn("this process was paused: it was starved of CPU time or suspended",

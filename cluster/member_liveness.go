@@ -104,7 +104,7 @@ func (s *liveness) recordProcessExit(m metadata.Member, now time.Time) {
 	s.mu.Lock()
 	s.mu.live.RecordExit(m, now)
 	s.mu.Unlock()
-	tick.Wake(s.wake)
+	timeutil.Wake(s.wake)
 }
 
 func (s *liveness) checkBrokers(now time.Time, brokers []*metadata.Broker, self metadata.Member) []controller.FenceDecision {

@@ -31,15 +31,15 @@ func (m *Member) runProbes(ctx context.Context) {
 	defer calls.Wait()
 	for n := 0; ; n++ {
 		began := time.Now()
-		interval := tick.UntilTick(began, impair.TickInterval)
-		if !tick.Sleep(ctx.Done(), interval) {
+		interval := timeutil.UntilTick(began, impairment.TickInterval)
+		if !timeutil.Sleep(ctx.Done(), interval) {
 			return
 		}
 		late, others := time.Since(began)-interval, m.probedBrokers()
-		if m.o.Load != nil && len(others) > 0 && n%int(time.Second/impair.TickInterval) == 0 {
+		if m.o.Load != nil && len(others) > 0 && n%int(time.Second/impairment.TickInterval) == 0 {
 			m.countLoad()
 		}
-		m.observe(func(o *impair.Observer, now time.Time) {
+		m.observe(func(o *impairment.Observer, now time.Time) {
 			for _, p := range o.Tick(now, late, others) {
 				calls.Go(func() { m.probe(ctx, p) })
 			}
@@ -49,22 +49,22 @@ func (m *Member) runProbes(ctx context.Context) {
 
 func (m *Member) countLoad() {
 	var writesMuch bool
-	m.observe(func(o *impair.Observer, _ time.Time) { writesMuch = o.IsWriteHeavy() })
+	m.observe(func(o *impairment.Observer, _ time.Time) { writesMuch = o.IsWriteHeavy() })
 	total, overdue := m.o.Load(), writesMuch && m.o.SyncOverdue != nil && m.o.SyncOverdue()
-	m.observe(func(o *impair.Observer, now time.Time) { o.RecordLoad(total, overdue, now) })
+	m.observe(func(o *impairment.Observer, now time.Time) { o.RecordLoad(total, overdue, now) })
 }
 
-func (m *Member) probe(ctx context.Context, p impair.Probe) {
-	ctx, cancel := context.WithTimeout(ctx, impair.UnreachableAfter)
+func (m *Member) probe(ctx context.Context, p impairment.Probe) {
+	ctx, cancel := context.WithTimeout(ctx, impairment.UnreachableAfter)
 	defer cancel()
 	q := &wire.PbProbe{Broker: int32(m.o.BrokerID), Lossy: p.Lossy}
 	if p.Large {
-		q.Padding = make([]byte, impair.LargeProbeBytes)
+		q.Padding = make([]byte, impairment.LargeProbeBytes)
 	}
 	caller := probeCaller{peers: m.o.Peers}
 	a, err := wire.Probe.Call(ctx, &caller, p.To.Broker, q)
-	m.observe(func(o *impair.Observer, now time.Time) {
-		o.RecordProbeResult(p, impair.ProbeResult{Responded: err == nil, Retransmitted: caller.resent, ReverseSilent: a.GetSilent()}, now)
+	m.observe(func(o *impairment.Observer, now time.Time) {
+		o.RecordProbeResult(p, impairment.ProbeResult{Responded: err == nil, Retransmitted: caller.resent, ReverseSilent: a.GetSilent()}, now)
 	})
 	if a.GetLeads() {
 		m.probedController.Store(&p.To.Broker)
@@ -85,7 +85,7 @@ func (c *probeCaller) Call(ctx context.Context, to metadata.BrokerID, req kmsg.R
 
 func (m *Member) serveProbe(call *protocol.Call, q *wire.PbProbe) {
 	a := &wire.PbProbeAnswer{Padding: q.GetPadding(), Leads: m.o.Quorum.IsLeader()}
-	m.observe(func(o *impair.Observer, now time.Time) {
+	m.observe(func(o *impairment.Observer, now time.Time) {
 		a.Silent = o.RecordIncomingProbe(metadata.BrokerID(q.GetBroker()), q.GetLossy(), now)
 	})
 	wire.Probe.Reply(call, a)
@@ -94,11 +94,11 @@ func (m *Member) serveProbe(call *protocol.Call, q *wire.PbProbe) {
 // runDiskProbes times a small sync now and then, until ctx ends. The syncs of the logs would not
 // do: their time grows with the load, and an idle broker has none to compare with.
 func (m *Member) runDiskProbes(ctx context.Context) {
-	for interval := time.Second; m.o.MeasureSync != nil && tick.Sleep(ctx.Done(), interval); {
+	for interval := time.Second; m.o.MeasureSync != nil && timeutil.Sleep(ctx.Done(), interval); {
 		if len(m.probedBrokers()) == 0 {
 			continue
 		}
-		m.observe((*impair.Observer).SyncStarted)
+		m.observe((*impairment.Observer).SyncStarted)
 		var took time.Duration
 		done := make(chan struct{})
 		go func() { // it ends when the disk answers
@@ -107,9 +107,9 @@ func (m *Member) runDiskProbes(ctx context.Context) {
 		}()
 		select {
 		case <-done:
-			m.observe(func(o *impair.Observer, _ time.Time) { interval = o.SyncFinished(took) })
+			m.observe(func(o *impairment.Observer, _ time.Time) { interval = o.SyncFinished(took) })
 		case <-ctx.Done():
-			tick.Sleep(done, callTimeout) // a disk that hangs must not keep the broker from stopping
+			timeutil.Sleep(done, callTimeout) // a disk that hangs must not keep the broker from stopping
 		}
 	}
 }

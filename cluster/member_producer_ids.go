@@ -107,7 +107,7 @@ func (p *producerIDs) nextID() (int64, <-chan error) {
 	}
 	left := p.mu.end - p.mu.next
 	if left <= producerIDsLow && p.mu.ahead.Count == 0 {
-		tick.Wake(p.want)
+		timeutil.Wake(p.want)
 	}
 	if left == 0 {
 		wait := make(chan error, 1)

@@ -67,7 +67,7 @@ func (m *Member) otherBrokers(im *metadata.Image) []metadata.BrokerID {
 
 // stayRegistered registers this broker again for as long as it is fenced and is not shutting down.
 func (m *Member) stayRegistered(ctx context.Context) error {
-	backoff := tick.Backoff{First: retryInterval, Max: time.Second}
+	backoff := timeutil.Backoff{First: retryInterval, Max: time.Second}
 	for n := 0; ; n++ {
 		m.mu.Lock()
 		last, leaving := m.mu.registered, m.mu.leaving
@@ -89,7 +89,7 @@ func (m *Member) stayRegistered(ctx context.Context) error {
 			return nil
 		}
 		m.o.Logger.Debug("not registered", "err", err)
-		if !tick.Sleep(ctx.Done(), backoff.Delay(n)) {
+		if !timeutil.Sleep(ctx.Done(), backoff.Delay(n)) {
 			return nil
 		}
 	}

@@ -26,7 +26,7 @@ import (
 type member struct {
 	*Cluster
 	id     metadata.BrokerID
-	link   *link.Transport
+	link   *transport.Transport
 	quorum *quorum.Quorum
 	result chan error // of Cluster.Run
 	kill   func()
@@ -78,9 +78,9 @@ func incarnationOf(id metadata.BrokerID, n byte) uuid.UUID { return uuid.UUID{6,
 func (s *testCluster) start(id metadata.BrokerID, l net.Listener, n byte) *member {
 	s.t.Helper()
 	m := &member{id: id, result: make(chan error, 1), ends: map[int32]int64{}}
-	m.link = link.New(link.Options{
-		Listener: l, Identity: func() link.Identity {
-			return link.Identity{ClusterID: uuid.UUID{5}, Broker: id, Incarnation: incarnationOf(id, n)}
+	m.link = transport.New(transport.Options{
+		Listener: l, Identity: func() transport.Identity {
+			return transport.Identity{ClusterID: uuid.UUID{5}, Broker: id, Incarnation: incarnationOf(id, n)}
 		},
 		Addr: func(id metadata.BrokerID) (string, bool) { return s.addrs[id-1], true },
 	})
@@ -88,11 +88,11 @@ func (s *testCluster) start(id metadata.BrokerID, l net.Listener, n byte) *membe
 	m.quorum, err = quorum.Open(quorum.Options{
 		LocalID: id, DirID: uuid.UUID{1, byte(id)}, Bootstrap: s.servers,
 		Network: &quorum.Network{
-			Listener: m.link.Listener(link.RaftStream),
+			Listener: m.link.Listener(transport.RaftStream),
 			Dial: func(ctx context.Context, to metadata.BrokerID) (net.Conn, error) {
-				return m.link.Dial(ctx, to, link.RaftStream)
+				return m.link.Dial(ctx, to, transport.RaftStream)
 			},
-			Forward: wire.Forward(m.link, link.NotSent),
+			Forward: wire.Forward(m.link, transport.NotSent),
 		},
 	})
 	if err != nil {
@@ -127,7 +127,7 @@ func (s *testCluster) start(id metadata.BrokerID, l net.Listener, n byte) *membe
 	}
 	server, err := protocol.NewServer(protocol.ServerOptions{
 		Internal: true, NodeID: int32(id), APIs: append(m.APIs(), wire.ServePropose(m.quorum)),
-		Listeners: []protocol.ListenerOptions{{Name: "K", Listener: m.link.Listener(link.KafkaStream), Unlimited: true}},
+		Listeners: []protocol.ListenerOptions{{Name: "K", Listener: m.link.Listener(transport.KafkaStream), Unlimited: true}},
 	})
 	if err != nil {
 		s.t.Fatal(err)

@@ -30,7 +30,7 @@ type metadataLog struct {
 	alone        bool // there is no other broker that could be ahead
 	static       map[string]string
 	defaults     config.Topics
-	peerDefaults agree.DefaultsSource
+	peerDefaults expiry.DefaultsSource
 	impairments  *impairments
 	handOver     HandOverFunc
 	logger       *slog.Logger
@@ -62,7 +62,7 @@ func (l *metadataLog) propose(ctx context.Context, cs []metadata.Command) []erro
 				again = append(again, i)
 			}
 		}
-		if len(again) == 0 || !tick.Sleep(ctx.Done(), retryInterval) {
+		if len(again) == 0 || !timeutil.Sleep(ctx.Done(), retryInterval) {
 			return errs
 		}
 		part := make([]metadata.Command, len(again))

@@ -12,7 +12,7 @@ type Broker struct {
 
 	Listeners []Listener // listeners: at least one
 	// Advertised holds the address advertised for each of Listeners, in the same order (advertised.listeners). Host is empty
-	// for a wildcard listener without an advertised address; settings.Load fills it in. Port 0 means the bound port.
+	// for a wildcard listener without an advertised address; configload.Load fills it in. Port 0 means the bound port.
 	Advertised []Listener
 	HTTPAddr   string // karst.http.addr without its scheme, host:port; empty: not opened
 	Console    bool   // karst.console
@@ -37,7 +37,7 @@ type Broker struct {
 	// such an address is in use, the broker starts without listening on it.
 	OptionalAddrs []string
 	// ExtraHosts maps the address of a port to further IP addresses on which that port listens.
-	// settings.Load fills it in for a host name that resolves to a loopback address.
+	// configload.Load fills it in for a host name that resolves to a loopback address.
 	ExtraHosts map[string][]string
 	Security   map[string]ListenerSecurity // by listener name, and HTTPListener; a PLAINTEXT listener has no entry
 

@@ -137,7 +137,7 @@ func (p *groupParser) consumer() ConsumerGroup {
 
 func (p *groupParser) share() ShareGroup {
 	reset, duration, _ := strings.Cut(p.group.string("share.auto.offset.reset"), ":")
-	age, _ := timetext.ISODuration(duration) // 0 without a duration, and the longest if it does not fit
+	age, _ := timeparse.ISODuration(duration) // 0 without a duration, and the longest if it does not fit
 	return ShareGroup{
 		Membership:    p.membership("share"),
 		LockDuration:  millis(p.clampedToBounds("share.record.lock.duration.ms")),

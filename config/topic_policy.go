@@ -34,7 +34,7 @@ func (p TopicPatterns) Match(topic string) bool {
 func (l *Layers) ProtectedTopics() (patterns TopicPatterns) {
 	list, _, _ := l.effectiveValue(mustFind(ScopeBroker, ProtectedTopics))
 	for _, expr := range SplitList(list) {
-		if re, err := pattern.CompileBounded(expr); err == nil {
+		if re, err := lazyregexp.CompileBounded(expr); err == nil {
 			re.Longest()
 			patterns = append(patterns, re)
 		}
@@ -61,7 +61,7 @@ func checkTopicPatterns(list string) string {
 	for _, expr := range SplitList(list) {
 		tree, err := syntax.Parse(expr, syntax.Perl)
 		if err == nil {
-			_, err = pattern.CompileBounded(expr)
+			_, err = lazyregexp.CompileBounded(expr)
 		}
 		if err != nil || hasMistake(tree) || variable().MatchString(expr) {
 			return "Expected comma-separated regular expressions that match whole topic names, such as " +
@@ -72,8 +72,8 @@ func checkTopicPatterns(list string) string {
 }
 
 var (
-	variable  = pattern.New(`\$[\w({]`)
-	topicText = pattern.New(`^[\w.-]*$`)
+	variable  = lazyregexp.New(`\$[\w({]`)
+	topicText = lazyregexp.New(`^[\w.-]*$`)
 )
 
 // hasMistake finds a character that topic names cannot contain, or a * after a single character.

@@ -150,9 +150,9 @@ func isID(s string) bool {
 	return err == nil && n >= 0
 }
 
-// offsetResetForm is stricter than timetext.ISODuration, as Kafka and earlier releases are: the
+// offsetResetForm is stricter than timeparse.ISODuration, as Kafka and earlier releases are: the
 // units come in order, and only seconds have a fraction.
-var offsetResetForm = pattern.New(`^(latest|earliest|by_duration:P(\d+D)?(T(\d+H)?(\d+M)?(\d+(\.\d+)?S)?)?)$`)
+var offsetResetForm = lazyregexp.New(`^(latest|earliest|by_duration:P(\d+D)?(T(\d+H)?(\d+M)?(\d+(\.\d+)?S)?)?)$`)
 
 // checkOffsetReset checks share.auto.offset.reset, whose third form is an ISO 8601 duration
 // (KIP-1106). A P or T must be followed by a number.

@@ -155,7 +155,7 @@ func CheckAmbiguous(name, value string) error {
 
 // AmbiguousUnitHint says what to write in place of an ambiguous duration.
 func AmbiguousUnitHint(value string) string {
-	return timetext.MonthsOrMinutesHint(strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(value), "M")))
+	return timeparse.MonthsOrMinutesHint(strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(value), "M")))
 }
 
 var errUnit = errors.New("not a number with a unit")
@@ -165,7 +165,7 @@ var errUnit = errors.New("not a number with a unit")
 func parseUnit(v string, u Unit) (n int64, err error) {
 	var ok bool
 	if u != Bytes {
-		n, ok = timetext.DurationIn(v, time.Duration(unitSize[u])*time.Millisecond)
+		n, ok = timeparse.DurationIn(v, time.Duration(unitSize[u])*time.Millisecond)
 	} else if suffix := strings.TrimLeft(v, "0123456789."); suffix != "" && suffix != v {
 		n, ok, _ = humanize.ParseSize(v)
 	}

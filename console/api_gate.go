@@ -103,7 +103,7 @@ func (g Gate) Admit(w http.ResponseWriter, r *http.Request) (_ AuthInfo, ok bool
 				"client certificate")
 		}
 	}
-	lobby.Admit(r.Context())
+	preauth.Admit(r.Context())
 	return auth, true
 }
 

@@ -26,7 +26,7 @@ func TestRelayedConnectionIsClosedByALaterRevocation(t *testing.T) {
 	t.Parallel()
 	server := certstest.Must(protocol.NewServer(protocol.ServerOptions{Internal: true}))
 	var revokedAt atomic.Int64
-	r := relay.New(relay.Options{
+	r := userconn.New(userconn.Options{
 		ID: 1, Server: server, Image: metadata.Empty, RevokedAt: func(string) int64 { return revokedAt.Load() },
 	})
 	testkit.Run(t, r.Run)
@@ -85,7 +85,7 @@ func TestUndoingARevocationRestoresNoSession(t *testing.T) {
 	bySignOn.expect(200, bySignOn.signOn("/topics", "name=ann"), "")
 	for _, undo := range []bool{false, true} {
 		retry(t, func() error { // until the cluster's level has risen
-			done, err := private.Revoke.Call(t.Context(), admin, private.RevokeRequest{Principal: "User:ann", Undo: undo})
+			done, err := kctlmsg.Revoke.Call(t.Context(), admin, kctlmsg.RevokeRequest{Principal: "User:ann", Undo: undo})
 			return cmp.Or(err, done.Err())
 		})
 	}

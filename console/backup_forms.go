@@ -74,7 +74,7 @@ func createBackupPage(v *request, cluster *archiveops.Client, status health.Arch
 }
 
 func createBackup(v *request, cluster *archiveops.Client) ops.Change {
-	var made private.CreatedBackup
+	var made kctlmsg.CreatedBackup
 	var last *archiveops.Progress
 	ch := cluster.BackupChange(v.input("keep") != "", &made, func(p archiveops.Progress) { last = &p })
 	backUp := ch.Apply
@@ -99,7 +99,7 @@ func createBackup(v *request, cluster *archiveops.Client) ops.Change {
 	return ch
 }
 
-func backupNoteTexts(v *request, notes []private.Note) (texts []string) {
+func backupNoteTexts(v *request, notes []kctlmsg.Note) (texts []string) {
 	for _, n := range notes {
 		if n.Topic == "" || v.seesTopic(n.Topic) {
 			texts = append(texts, n.Text)
@@ -110,7 +110,7 @@ func backupNoteTexts(v *request, notes []private.Note) (texts []string) {
 
 // addBackupNotes adds the notes of a backup or restore to the action's message, which is then
 // not green.
-func addBackupNotes(v *request, notes []private.Note) {
+func addBackupNotes(v *request, notes []kctlmsg.Note) {
 	if texts := backupNoteTexts(v, notes); len(texts) > 0 {
 		v.setNeutralMessage("%s However, %s.", v.resultMessage, strings.TrimSuffix(strings.Join(texts, "; "), "."))
 	}
@@ -177,7 +177,7 @@ func restorableTopics(v *request, status health.ArchiveReports) (topics []string
 	return slices.Compact(slices.Sorted(slices.Values(topics)))
 }
 
-func restoreCommand(q private.RestoreRequest) string {
+func restoreCommand(q kctlmsg.RestoreRequest) string {
 	command := "kctl backup restore --topic " + humanize.ShellQuote(q.Topic)
 	if q.As != "" {
 		command += " --as " + humanize.ShellQuote(q.As)
@@ -195,7 +195,7 @@ func restoreCommand(q private.RestoreRequest) string {
 
 // restoreRequest reads what to restore. Without a topic, that would be a request to restore
 // the whole cluster.
-func restoreRequest(v *request) (q private.RestoreRequest, err error) {
+func restoreRequest(v *request) (q kctlmsg.RestoreRequest, err error) {
 	q.Topic, q.As = strings.TrimSpace(v.param("topic")), strings.TrimSpace(v.param("as"))
 	q.Backup, q.Exact, q.Partial = strings.TrimSpace(v.param("point")), v.param("exact") != "", v.param("partial") != ""
 	switch {
@@ -214,7 +214,7 @@ func restoreRequest(v *request) (q private.RestoreRequest, err error) {
 	return q, err
 }
 
-func showRestorePlan(v *request, q private.RestoreRequest, plan private.RestorePlan) {
+func showRestorePlan(v *request, q kctlmsg.RestoreRequest, plan kctlmsg.RestorePlan) {
 	notes := backupNoteTexts(v, append(plan.Notes, archiveops.UncheckedNote(plan.Backup.Name, "")))
 	if plan.Resumed {
 		notes = append(notes, "This restore was already started by an earlier request. Submitting the form does not "+

@@ -13,7 +13,7 @@ import (
 
 var (
 	backupTones  = map[string]page.Tone{"complete": page.Good, "partial": page.Warn, "unreadable": page.Bad}
-	restoreTones = map[string]page.Tone{private.RestoreDone: page.Good, private.RestoreFailed: page.Bad}
+	restoreTones = map[string]page.Tone{kctlmsg.RestoreDone: page.Good, kctlmsg.RestoreFailed: page.Bad}
 )
 
 // archiveStatus asks the brokers for the status that `kctl store status` shows. It sends no
@@ -62,24 +62,24 @@ func backupsPage(v *request) error {
 	return nil
 }
 
-func uploadTiles(v *request, archivedBytes int64, u private.UploadStatus) {
+func uploadTiles(v *request, archivedBytes int64, u kctlmsg.UploadStatus) {
 	v.Tile("Archived", page.Bytes(archivedBytes))
 	v.Tile("To upload", page.Bytes(u.LagBytes))
 }
 
-func showRestore(v *request, r *private.RestoreStatus, now time.Time) {
+func showRestore(v *request, r *kctlmsg.RestoreStatus, now time.Time) {
 	var rows [][]any
 	if r != nil {
 		shown := *r
 		if shown.Topic != "" && !v.seesTopic(shown.Topic) {
-			shown.Topic = private.HiddenName
+			shown.Topic = kctlmsg.HiddenName
 		}
 		row := []any{
 			archiveops.RestoreSubject(shown), badge(cmp.Or(restoreTones[r.State], page.Info), r.State), r.Backup,
 			time.UnixMilli(r.StartedMs), page.Bytes(r.Bytes), nil, nil, nil,
 		}
 		p := archiveops.RestoreProgress(*r, now)
-		if r.State == private.RestoreRunning {
+		if r.State == kctlmsg.RestoreRunning {
 			row[5], row[6], row[7] = r.Step, page.Progress(p.Percent()), page.Millis(p.LeftMs())
 		}
 		rows = append(rows, row)
@@ -92,7 +92,7 @@ func showRestore(v *request, r *private.RestoreStatus, now time.Time) {
 func showBackups(v *request) {
 	ctx, cancel := v.shortContext()
 	defer cancel()
-	list, err := private.ListBackups.Call(ctx, v.client.SeedBrokers()[0], private.ListBackupsRequest{Newest: true})
+	list, err := kctlmsg.ListBackups.Call(ctx, v.client.SeedBrokers()[0], kctlmsg.ListBackupsRequest{Newest: true})
 	if err = cmp.Or(err, list.Err()); err != nil {
 		v.MarkIncomplete("The backups could not be listed: " + err.Error())
 		return

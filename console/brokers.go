@@ -33,11 +33,11 @@ func (v *request) addressesOf(id int32) (all []string) {
 // and exports have the state as the metadata records it.
 func brokerStateCell(v *request, id int32, state string) page.DisplayValue {
 	c := health.Cluster{
-		Nodes:   map[int32]private.Node{},
-		Brokers: []private.Broker{{ID: id, State: state}},
+		Nodes:   map[int32]kctlmsg.Node{},
+		Brokers: []kctlmsg.Broker{{ID: id, State: state}},
 	}
 	if !slices.Contains(v.view.Unreported, id) {
-		c.Nodes[id] = private.Node{}
+		c.Nodes[id] = kctlmsg.Node{}
 	}
 	shown := badge(page.Bad, c.Members()[0].State)
 	switch shown.Text {
@@ -52,7 +52,7 @@ func brokerStateCell(v *request, id int32, state string) page.DisplayValue {
 	return page.DisplayValue{As: shown, Export: state}
 }
 
-func (v *request) impairment(id int32) (private.ImpairedBroker, bool) {
+func (v *request) impairment(id int32) (kctlmsg.ImpairedBroker, bool) {
 	if v.impairments == nil {
 		report, _ := v.healthCluster().Impairments()
 		v.impairments = report.Broker
@@ -118,7 +118,7 @@ func brokersPage(v *request) error {
 	t := v.Table("Brokers", "Broker, State, Address, Rack, Leaders, Replicas, Size, In, Out, Connections, Impaired",
 		rows)
 	t.HideColumns("Impaired") // the page shows it as the state
-	if !slices.ContainsFunc(v.view.Brokers, func(b readmodel.Broker) bool { return b.Rack != "" }) {
+	if !slices.ContainsFunc(v.view.Brokers, func(b clusterview.Broker) bool { return b.Rack != "" }) {
 		t.HideColumns("Rack")
 	}
 	certificatesTable(v, v.view.Brokers...)
@@ -126,7 +126,7 @@ func brokersPage(v *request) error {
 }
 
 func brokerPage(v *request) error {
-	i := slices.IndexFunc(v.view.Brokers, func(b readmodel.Broker) bool { return fmt.Sprint(b.ID) == v.param("id") })
+	i := slices.IndexFunc(v.view.Brokers, func(b clusterview.Broker) bool { return fmt.Sprint(b.ID) == v.param("id") })
 	if i < 0 {
 		return httpErrorf(http.StatusNotFound, "Broker %q does not exist.", v.param("id"))
 	}
@@ -173,7 +173,7 @@ func brokerPage(v *request) error {
 
 // drainForms adds the forms that start, repeat and end a drain. A drain moves leadership only while it
 // is being requested, so it must be repeated when its obstacles are gone.
-func drainForms(v *request, b readmodel.Broker) {
+func drainForms(v *request, b clusterview.Broker) {
 	draining := b.State == "draining"
 	if !draining || b.Leaders > 0 {
 		v.addAction(page.Form{
@@ -222,9 +222,9 @@ func showFindingsOfBroker(v *request, id int32) {
 
 // showUnavailableBroker fills the page of a broker that does not report, from what the other brokers
 // know: the findings about it, and the partitions that have a replica on it.
-func showUnavailableBroker(v *request, b readmodel.Broker) {
+func showUnavailableBroker(v *request, b clusterview.Broker) {
 	if b.State != "fenced" {
-		v.Note(page.Warn, "This broker did not report its status: "+fault.Reword(b.ReportError))
+		v.Note(page.Warn, "This broker did not report its status: "+operr.Reword(b.ReportError))
 	}
 	showFindingsOfBroker(v, b.ID)
 	var offline, others, internal [][]any

@@ -29,8 +29,8 @@ func (v *request) reportingBrokers() (ids []int32) {
 	return ids
 }
 
-func (v *request) visiblePartitions() iter.Seq2[string, readmodel.Partition] {
-	return func(yield func(string, readmodel.Partition) bool) {
+func (v *request) visiblePartitions() iter.Seq2[string, clusterview.Partition] {
+	return func(yield func(string, clusterview.Partition) bool) {
 		for _, t := range v.view.Topics {
 			if !v.seesTopic(t.Name) {
 				continue
@@ -73,7 +73,7 @@ func (v *request) controller() *kgo.Broker {
 
 // certificatesTable adds the table of the brokers' TLS certificates. An HTML page leaves the
 // table out if there are no certificates.
-func certificatesTable(v *request, brokers ...readmodel.Broker) {
+func certificatesTable(v *request, brokers ...clusterview.Broker) {
 	var rows [][]any
 	for _, b := range brokers {
 		for _, c := range b.Security.Certificates {
@@ -85,7 +85,7 @@ func certificatesTable(v *request, brokers ...readmodel.Broker) {
 	}
 }
 
-func directoriesTable(v *request, brokers ...readmodel.Broker) {
+func directoriesTable(v *request, brokers ...clusterview.Broker) {
 	var rows [][]any
 	for _, b := range brokers {
 		if b.Node == nil {
@@ -110,14 +110,14 @@ func directoriesTable(v *request, brokers ...readmodel.Broker) {
 func storagePage(v *request) error {
 	directoriesTable(v, v.view.Brokers...)
 	var rows [][]any
-	bySize := func(a, b readmodel.Topic) int { return cmp.Compare(b.DiskSize, a.DiskSize) }
+	bySize := func(a, b clusterview.Topic) int { return cmp.Compare(b.DiskSize, a.DiskSize) }
 	var largest int64
 	for _, t := range slices.SortedStableFunc(slices.Values(v.view.Topics), bySize) {
 		if v.seesTopic(t.Name) {
 			largest = max(largest, int64(t.DiskSize))
 			onDisks := page.DisplayValue{As: page.Bar{Value: page.Bytes(t.DiskSize), Of: largest}, Export: t.DiskSize}
 			if !t.Size.Known() { // a whole partition is missing from the sum
-				onDisks.As = readmodel.Unknown
+				onDisks.As = clusterview.Unknown
 			}
 			rows = append(rows, []any{topicLink(t.Name), t.Records, page.Bytes(t.Size), onDisks, page.Rate(t.BytesIn)})
 		}
@@ -129,10 +129,10 @@ func storagePage(v *request) error {
 func quorumPage(v *request) error {
 	ctx, cancel := v.shortContext()
 	defer cancel()
-	c, err := private.DescribeCluster.Call(ctx, v.controller(), private.Empty{})
+	c, err := kctlmsg.DescribeCluster.Call(ctx, v.controller(), kctlmsg.Empty{})
 	if err != nil {
 		v.warnIfIncomplete(fmt.Errorf("the controller did not respond: %w", err))
-		c, err = private.DescribeCluster.Call(v.ctx, v.brokerHandle(v.ID), private.Empty{})
+		c, err = kctlmsg.DescribeCluster.Call(v.ctx, v.brokerHandle(v.ID), kctlmsg.Empty{})
 	}
 	if err != nil {
 		return err

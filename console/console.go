@@ -120,10 +120,10 @@ func (o Options) metrics(w http.ResponseWriter, r *http.Request) {
 				"karst.metrics.public=true")
 			return
 		}
-		lobby.Admit(r.Context())
+		preauth.Admit(r.Context())
 	} else if o.Authorize != nil && hasCredentials(r) { // a login adds security findings and user metrics
 		if as, its, status := o.Authorize(r, acl.Describe); status == http.StatusOK {
-			r, auth = compat.ClearHidden(as), its
+			r, auth = exporter.ClearHidden(as), its
 		}
 	}
 	auth.serve(w, r, o.Metrics.ServeHTTP, authEndResponder{writeError: o.writeTextError})
@@ -172,7 +172,7 @@ func (o Options) guardProfiler(serve http.HandlerFunc) http.HandlerFunc {
 			o.deny(w, status, "authenticate as a user with the Alter permission on the cluster")
 			return
 		}
-		lobby.Admit(r.Context())
+		preauth.Admit(r.Context())
 		if r.ContentLength < 0 || r.ContentLength > maxSymbolBytes {
 			http.Error(w, "the request must have a Content-Length of at most 256 KiB", http.StatusRequestEntityTooLarge)
 			return

@@ -20,8 +20,8 @@ const (
 )
 
 // events reads the history, as far as the user may see it.
-func (v *request) events(since, until time.Time, maxPages int) private.Events {
-	read := func(q private.EventQuery) (private.Events, error) { return v.Events(v.ctx, q, v.decideForReader), nil }
+func (v *request) events(since, until time.Time, maxPages int) kctlmsg.Events {
+	read := func(q kctlmsg.EventQuery) (kctlmsg.Events, error) { return v.Events(v.ctx, q, v.decideForReader), nil }
 	history, _ := ops.ReadEvents(since, until, maxPages, read) // read has no errors, only gaps
 	return history
 }
@@ -69,7 +69,7 @@ func eventsPage(v *request) error {
 func eventsTable(v *request) {
 	history := v.events(time.Time{}, time.Time{}, 1)
 	var rows [][]any
-	unknown := slices.DeleteFunc(history.Gaps, func(g private.EventGap) bool { return !g.Reason.CoversAllEvents() })
+	unknown := slices.DeleteFunc(history.Gaps, func(g kctlmsg.EventGap) bool { return !g.Reason.CoversAllEvents() })
 	for _, n := range health.HistoryGapNotes(unknown) {
 		rows = append(rows, []any{time.Now(), badge(page.Warn, "gap"), asSentence(n.Text), nil})
 	}
@@ -82,8 +82,8 @@ func eventsTable(v *request) {
 }
 
 // eventRows folds findings and puts effects under their cause, except in exports.
-func eventRows(v *request, events []private.Event) (rows [][]any) {
-	add := func(e private.Event, text any) {
+func eventRows(v *request, events []kctlmsg.Event) (rows [][]any) {
+	add := func(e kctlmsg.Event, text any) {
 		var by any
 		if e.User != "" {
 			by = health.RequestedBy(e)
@@ -112,7 +112,7 @@ func eventRows(v *request, events []private.Event) (rows [][]any) {
 }
 
 // eventKind is "finding", or what the event is about: broker, topic, config, user and so on.
-func eventKind(e private.Event) string {
+func eventKind(e kctlmsg.Event) string {
 	if e.IsFinding() {
 		return "finding"
 	}
@@ -120,9 +120,9 @@ func eventKind(e private.Event) string {
 	return kind
 }
 
-func eventTone(e private.Event) page.Tone {
+func eventTone(e kctlmsg.Event) page.Tone {
 	switch {
-	case e.Kind == private.EventFindingEnded:
+	case e.Kind == kctlmsg.EventFindingEnded:
 		return page.Good
 	case e.Severity == string(health.Critical):
 		return page.Bad
@@ -134,11 +134,11 @@ func eventTone(e private.Event) page.Tone {
 
 // chartMarks returns the events to mark on the chart of a series, because they may explain its
 // shape.
-func chartMarks(v *request, of readmodel.Series, start time.Time) (all []page.EventMark) {
+func chartMarks(v *request, of clusterview.Series, start time.Time) (all []page.EventMark) {
 	if !v.mayDescribeCluster() {
 		return nil
 	}
-	events := slices.DeleteFunc(v.events(start, time.Time{}, 1).Events, func(e private.Event) bool {
+	events := slices.DeleteFunc(v.events(start, time.Time{}, 1).Events, func(e kctlmsg.Event) bool {
 		return !mayExplain(e, of)
 	})
 	for _, in := range health.MergeEvents(events) {
@@ -147,13 +147,13 @@ func chartMarks(v *request, of readmodel.Series, start time.Time) (all []page.Ev
 	return all
 }
 
-func mayExplain(e private.Event, of readmodel.Series) bool {
+func mayExplain(e kctlmsg.Event, of clusterview.Series) bool {
 	switch {
 	case e.IsFinding() && (e.Weakness || e.Severity == string(health.Info)):
 		return false
 	case of.Cluster || e.Topic == "" && e.Group == "":
 		return slices.Contains([]string{"finding", "broker", "config", "quota"}, eventKind(e))
-	case of.Of == readmodel.Lag:
+	case of.Of == clusterview.Lag:
 		return e.Group == of.Name
 	}
 	return e.Topic == of.Name

@@ -56,7 +56,7 @@ func (v *request) healthResult() (r health.Result) {
 	r.Findings = v.redact(r.WithQuickCheck(health.QuickCheck(cluster, time.Now())))
 	const unchecked = "logs, topics, transactions, groups, mirrors and backups"
 	if r.Err != nil {
-		gap := health.DataGap{What: unchecked, Why: "the health checks failed to run: " + fault.Reword(r.Err.Error())}
+		gap := health.DataGap{What: unchecked, Why: "the health checks failed to run: " + operr.Reword(r.Err.Error())}
 		r.Findings = append(r.Findings, gap.Finding())
 	} else if !r.Succeeded() {
 		const note = "Not checked yet: " + unchecked + ". This broker is checking them now."

@@ -78,12 +78,12 @@ func (v *request) readForm(maxBytes int) error {
 		return httpErrorf(http.StatusForbidden, "The form was rejected because it was submitted from another site.")
 	}
 	_ = http.NewResponseController(v.w).SetReadDeadline(time.Now().Add(pageTimeout))
-	v.form = stall.Body{Pool: v.HTTP.Bodies, MaxBytes: maxBytes, Copies: formMemoryFactor}
+	v.form = slowclient.Body{Pool: v.HTTP.Bodies, MaxBytes: maxBytes, Copies: formMemoryFactor}
 	text, err := v.form.Read(v.w, v.r)
 	switch {
-	case errors.Is(err, stall.ErrTooLarge):
+	case errors.Is(err, slowclient.ErrTooLarge):
 		return httpErrorf(http.StatusRequestEntityTooLarge, "The form is larger than %d KiB.", maxBytes>>10)
-	case errors.Is(err, stall.ErrNoMemory):
+	case errors.Is(err, slowclient.ErrNoMemory):
 		return httpErrorf(http.StatusServiceUnavailable, "The broker does not have enough free memory to process this "+
 			"form. Try again later.")
 	case err != nil:

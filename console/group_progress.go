@@ -22,7 +22,7 @@ import (
 
 // visibleProgress returns a group's progress without the topics and transactions that the user
 // may not describe. It is the input of health.DiagnoseGroup.
-func (v *request) visibleProgress(g readmodel.Group) private.GroupProgress {
+func (v *request) visibleProgress(g clusterview.Group) kctlmsg.GroupProgress {
 	seesTxn := func(id string) bool { return v.may(acl.Describe, acl.TransactionalID, id) }
 	return health.RedactProgress(g.Progress, v.seesTopic, seesTxn)
 }
@@ -48,8 +48,8 @@ func setProgressHeadline(v *request, why []health.Diagnosis) {
 	v.Headline(sentenceTone(why[0]), lines[0], lines[1:]...)
 }
 
-func rateTiles(v *request, p private.GroupProgress) {
-	var read, arrive, left any = readmodel.Unknown, readmodel.Unknown, readmodel.Unknown
+func rateTiles(v *request, p kctlmsg.GroupProgress) {
+	var read, arrive, left any = clusterview.Unknown, clusterview.Unknown, clusterview.Unknown
 	if rates, ok := health.GroupRatesOf(p); ok {
 		read = page.DisplayValue{As: health.FormatRate(rates.ConsumeRate), Export: rates.ConsumeRate}
 		arrive = page.DisplayValue{As: health.FormatRate(rates.ProduceRate), Export: rates.ProduceRate}
@@ -60,7 +60,7 @@ func rateTiles(v *request, p private.GroupProgress) {
 			left = page.DisplayValue{As: "never"}
 		}
 		if rates.ConsumeRate > 0 && !hasConsumers(p) { // a reset moves the offsets too
-			read, left = readmodel.Unknown, readmodel.Unknown
+			read, left = clusterview.Unknown, clusterview.Unknown
 		}
 	}
 	v.TitledTile("Reads", "Consume rate", read)
@@ -70,13 +70,13 @@ func rateTiles(v *request, p private.GroupProgress) {
 
 // hasConsumers reports whether a group has members, or consumers with manual partition assignment.
 // Those differ from a tool that resets offsets only in that they keep committing.
-func hasConsumers(p private.GroupProgress) bool {
+func hasConsumers(p kctlmsg.GroupProgress) bool {
 	a := p.Activity
-	return p.Members > 0 || !a.Joined && a.LastMs-a.BackMs > private.CommitGapMs
+	return p.Members > 0 || !a.Joined && a.LastMs-a.BackMs > kctlmsg.CommitGapMs
 }
 
 // shareGroupTiles adds how many records of a share group wait, and how many it has given up.
-func shareGroupTiles(v *request, g readmodel.Group, p private.GroupProgress) {
+func shareGroupTiles(v *request, g clusterview.Group, p kctlmsg.GroupProgress) {
 	var waiting, discarded lag.Total
 	unmeasured, atMost := 0, false
 	for _, t := range g.Topics {
@@ -92,9 +92,9 @@ func shareGroupTiles(v *request, g readmodel.Group, p private.GroupProgress) {
 		waiting.Add(lag.Unknown)
 		discarded.Add(lag.Unknown)
 	}
-	v.Tile("Waiting", readmodel.Count(waiting.Sum()))
+	v.Tile("Waiting", clusterview.Count(waiting.Sum()))
 	n := discarded.Sum()
-	count := page.Hinted{Value: readmodel.Count(n)}
+	count := page.Hinted{Value: clusterview.Count(n)}
 	if atMost {
 		count.Value = page.DisplayValue{As: "at most " + humanize.Number(n), Export: n}
 	}
@@ -105,7 +105,7 @@ func shareGroupTiles(v *request, g readmodel.Group, p private.GroupProgress) {
 	v.Tile("Given up", count)
 	switch {
 	case !known:
-		v.Tile("Dead-letter topic", readmodel.Unknown)
+		v.Tile("Dead-letter topic", clusterview.Unknown)
 	case topic == "":
 		v.Tile("Dead-letter topic", page.DisplayValue{As: page.Hinted{Value: "none", Hint: "failed records are dropped"}, Export: ""})
 	default:
@@ -129,7 +129,7 @@ func deadLetterTopic(v *request, group string) (topic string, known bool) {
 
 // discardedRecordsHint says whether the records that a share group gives up are saved. The brokers count
 // dropped records only while no hour passes without one, so it cannot speak for older ones.
-func discardedRecordsHint(p private.GroupProgress, topic string, known bool) string {
+func discardedRecordsHint(p kctlmsg.GroupProgress, topic string, known bool) string {
 	var dropped, deleted int64
 	for _, t := range p.Topics {
 		deleted += t.Queue.Deleted
@@ -152,7 +152,7 @@ func discardedRecordsHint(p private.GroupProgress, topic string, known bool) str
 
 // offsetsTable adds the table of a group's offsets and lag by partition. For a share group it
 // names no owning member, because the members share the partitions.
-func offsetsTable(v *request, g readmodel.Group, members []readmodel.Member) {
+func offsetsTable(v *request, g clusterview.Group, members []clusterview.Member) {
 	owners := map[ops.TopicPartition]any{}
 	for _, m := range members {
 		for topic, partitions := range m.Assignment {
@@ -164,7 +164,7 @@ func offsetsTable(v *request, g readmodel.Group, members []readmodel.Member) {
 	if g.Type == groupops.Share {
 		clear(owners)
 	}
-	var most readmodel.Count
+	var most clusterview.Count
 	for _, t := range g.Topics {
 		for _, p := range t.Positions {
 			most = max(most, p.Lag)
@@ -206,7 +206,7 @@ func offsetsTable(v *request, g readmodel.Group, members []readmodel.Member) {
 }
 
 // memberCell shortens a member's id to its client id and eight characters that tell members apart.
-func memberCell(m readmodel.Member) any {
+func memberCell(m clusterview.Member) any {
 	own := strings.TrimPrefix(m.ID, m.ClientID+"-")
 	name := cmp.Or(m.InstanceID, m.ClientID+"-"+strings.ToValidUTF8(own[:min(len(own), 8)], ""))
 	return page.DisplayValue{As: name + " at " + strings.TrimPrefix(m.Host, "/"), Export: m.ID}
@@ -215,15 +215,15 @@ func memberCell(m readmodel.Member) any {
 // stalledPartitions returns the partitions on which health.DiagnoseGroup finds the group held or stuck,
 // each with that reason. Explain names only one topic for each reason and only one of its partitions,
 // so each topic is explained separately, and its Positions supply the other partitions.
-func stalledPartitions(g readmodel.Group, p private.GroupProgress) map[ops.TopicPartition]health.DiagnosisReason {
-	positions := map[string][]readmodel.Position{}
+func stalledPartitions(g clusterview.Group, p kctlmsg.GroupProgress) map[ops.TopicPartition]health.DiagnosisReason {
+	positions := map[string][]clusterview.Position{}
 	for _, t := range g.Topics {
 		positions[t.Topic] = t.Positions
 	}
 	marks := map[ops.TopicPartition]health.DiagnosisReason{}
 	for _, t := range p.Topics {
 		one := p
-		one.Topics = []private.TopicProgress{t}
+		one.Topics = []kctlmsg.TopicProgress{t}
 		for _, s := range health.DiagnoseGroup(one) {
 			if s.Reason != health.ReasonBlockedByTxn && s.Reason != health.ReasonStuck {
 				continue
@@ -241,13 +241,13 @@ func stalledPartitions(g readmodel.Group, p private.GroupProgress) map[ops.Topic
 
 // suggestsBadRecord reports whether skipping a record is likely to help. If a group is stuck on several
 // partitions and consumes nothing at all, its consumers have probably stopped.
-func suggestsBadRecord(p private.GroupProgress, marks map[ops.TopicPartition]health.DiagnosisReason) bool {
+func suggestsBadRecord(p kctlmsg.GroupProgress, marks map[ops.TopicPartition]health.DiagnosisReason) bool {
 	stuck := 0
 	for _, reason := range marks {
 		if reason == health.ReasonStuck {
 			stuck++
 		}
 	}
-	consumes := slices.ContainsFunc(p.Topics, func(t private.TopicProgress) bool { return t.Read > 0 })
+	consumes := slices.ContainsFunc(p.Topics, func(t kctlmsg.TopicProgress) bool { return t.Read > 0 })
 	return stuck == 1 || stuck > 1 && consumes
 }

@@ -20,7 +20,7 @@ import (
 const allTopics = "all topics"
 
 // resetPage previews a reset. The form carries the previewed offsets, so exactly those are committed.
-func resetPage(v *request, detail *readmodel.GroupDetail) error {
+func resetPage(v *request, detail *clusterview.GroupDetail) error {
 	g, _ := v.withVisibleTopics(detail.Group)
 	topics := []string{allTopics}
 	for _, t := range g.Topics {
@@ -39,7 +39,7 @@ func resetPage(v *request, detail *readmodel.GroupDetail) error {
 		return toHTTPError(err)
 	}
 	moves, err := r.Plan(v.ctx, v.ops())
-	if f, ok := errors.AsType[*fault.Error](err); ok && f.Kind == fault.Precondition && !r.AllowNew {
+	if f, ok := errors.AsType[*operr.Error](err); ok && f.Kind == operr.Precondition && !r.AllowNew {
 		v.Note(page.Info, "Select other partitions, or include the partitions without an offset.")
 	}
 	if err != nil {
@@ -107,8 +107,8 @@ func resetTarget(v *request) (string, error) {
 	}
 }
 
-func previewReset(v *request, g readmodel.Group, moves []groupops.OffsetChange) {
-	lags := map[ops.TopicPartition]readmodel.Count{}
+func previewReset(v *request, g clusterview.Group, moves []groupops.OffsetChange) {
+	lags := map[ops.TopicPartition]clusterview.Count{}
 	for _, t := range g.Topics {
 		for i, p := range t.Positions {
 			lags[ops.TopicPartition{Topic: t.Topic, Partition: int32(i)}] = p.Lag
@@ -148,7 +148,7 @@ func resetEffect(moves []groupops.OffsetChange) string {
 		humanize.Count(skipped, "record"), humanize.Count(len(moves), "partition"))
 }
 
-func resetForm(v *request, g readmodel.Group, moves []groupops.OffsetChange) {
+func resetForm(v *request, g clusterview.Group, moves []groupops.OffsetChange) {
 	var plan strings.Builder
 	for _, m := range moves {
 		fmt.Fprintf(&plan, "%s %d %d\n", m.Topic, m.Partition, m.To)
@@ -203,7 +203,7 @@ func applyReset(v *request, group string, planned []groupops.OffsetChange, live 
 const liveReset, liveSkip = "Reset while running", "Skip while running"
 
 // noteMembers neither offers nor denies a live change, because only prepareLiveForm knows which applies.
-func noteMembers(v *request, g readmodel.Group) {
+func noteMembers(v *request, g clusterview.Group) {
 	if g.Members > 0 {
 		v.Note(page.Info, fmt.Sprintf("The group has %s, so its consumers are running.", humanize.Count(g.Members, "member")))
 	}
@@ -211,7 +211,7 @@ func noteMembers(v *request, g readmodel.Group) {
 
 // wantsLive reports whether a page shows its live form. That stays valid if the members have just
 // left, as those do that crash on a record.
-func (v *request) wantsLive(g readmodel.Group, title string) bool {
+func (v *request) wantsLive(g clusterview.Group, title string) bool {
 	return g.Members > 0 || v.input("do") == title
 }
 

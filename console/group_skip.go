@@ -21,7 +21,7 @@ const (
 	unknownIsolation = "not known"
 )
 
-func (v *request) maySkip(g readmodel.Group) bool {
+func (v *request) maySkip(g clusterview.Group) bool {
 	return g.Type != groupops.Share && v.may(acl.Read, acl.Group, g.ID)
 }
 
@@ -30,7 +30,7 @@ func skipURL(group string, at ops.TopicPartition) string {
 }
 
 // skipPage shows the record that a group reads next in a partition, and skips it.
-func skipPage(v *request, detail *readmodel.GroupDetail) error {
+func skipPage(v *request, detail *clusterview.GroupDetail) error {
 	g, _ := v.withVisibleTopics(detail.Group)
 	if err := v.require(acl.Read, acl.Group, g.ID); err != nil {
 		return err

@@ -32,8 +32,8 @@ func stateBadge(state string) page.Badge {
 
 // withVisibleTopics returns a group without the topics that the user may not describe, and without
 // the lag in those topics.
-func (v *request) withVisibleTopics(g readmodel.Group) (_ readmodel.Group, whole bool) {
-	hidden := func(t readmodel.TopicLag) bool { return !v.seesTopic(t.Topic) }
+func (v *request) withVisibleTopics(g clusterview.Group) (_ clusterview.Group, whole bool) {
+	hidden := func(t clusterview.TopicLag) bool { return !v.seesTopic(t.Topic) }
 	if !slices.ContainsFunc(g.Topics, hidden) {
 		return g, true
 	}
@@ -71,7 +71,7 @@ func groupsPage(v *request) error {
 			why := health.DiagnoseGroup(v.visibleProgress(g))[0]
 			var topics any = len(g.Topics)
 			if g.Progress.LeftOut {
-				topics = readmodel.Unknown
+				topics = clusterview.Unknown
 			}
 			rows = append(rows, []any{
 				groupLink(g.ID), stateBadge(g.State), g.Type, g.Members, topics, g.Lag, page.Millis(g.TimeLagMs),
@@ -88,9 +88,9 @@ func groupsPage(v *request) error {
 	if v.Format() != "" {
 		return nil
 	}
-	var series []readmodel.Series
+	var series []clusterview.Series
 	for _, row := range t.Rows {
-		series = append(series, readmodel.Series{Of: readmodel.Lag, Name: row[0].(page.Link).Value.(string)})
+		series = append(series, clusterview.Series{Of: clusterview.Lag, Name: row[0].(page.Link).Value.(string)})
 	}
 	_, trends := v.history(30*time.Minute, series...)
 	t.Heads = append(t.Heads, page.ColumnHeader{Title: "Last 30 minutes"})
@@ -103,7 +103,7 @@ func groupsPage(v *request) error {
 	return nil
 }
 
-func groupTab(tab string, show func(*request, *readmodel.GroupDetail) error) func(*request) error {
+func groupTab(tab string, show func(*request, *clusterview.GroupDetail) error) func(*request) error {
 	return func(v *request) error {
 		id := v.idParam()
 		if err := v.require(acl.Describe, acl.Group, id); err != nil {
@@ -123,7 +123,7 @@ func groupTab(tab string, show func(*request, *readmodel.GroupDetail) error) fun
 	}
 }
 
-func groupPage(v *request, detail *readmodel.GroupDetail) error {
+func groupPage(v *request, detail *clusterview.GroupDetail) error {
 	g, whole := v.withVisibleTopics(detail.Group)
 	progress := v.visibleProgress(g)
 	why := health.DiagnoseGroup(progress)
@@ -145,7 +145,7 @@ func groupPage(v *request, detail *readmodel.GroupDetail) error {
 		shareGroupTiles(v, g, progress)
 	}
 	if whole {
-		v.addCharts([]readmodel.Series{{Of: readmodel.Lag, Name: g.ID}}, g.Lag)
+		v.addCharts([]clusterview.Series{{Of: clusterview.Lag, Name: g.ID}}, g.Lag)
 	}
 	offsetsTable(v, g, detail.MemberList)
 	var members, rebalances [][]any

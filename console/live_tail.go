@@ -67,7 +67,7 @@ func tailStream(v *request, t *metadata.Topic) error {
 		}
 		state.Reader.Topic = current
 		update := state.poll(time.Now())
-		if v.loggedOut() || sendEvent(v.w, update) != nil || !tick.Sleep(v.ctx.Done(), tailInterval) {
+		if v.loggedOut() || sendEvent(v.w, update) != nil || !timeutil.Sleep(v.ctx.Done(), tailInterval) {
 			break
 		}
 	}
@@ -197,7 +197,7 @@ func (t *tail) readNewest(unread records.Cursor, u *tailUpdate) (failure error) 
 	for p, err := range failed {
 		if errors.As(err, new(records.DecodeError)) {
 			u.addGap(rest[p].To-rest[p].From, "offset", "Skipped %s of partition %d: %s.", p,
-				page.Truncate(fault.Reword(err.Error()), 1000))
+				page.Truncate(operr.Reword(err.Error()), 1000))
 		} else {
 			found = slices.DeleteFunc(found, func(r *records.Record) bool { return r.Partition == p })
 			delete(unread, p)

@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/security/sso"
 )
 
-const maxLoginBytes = stall.SmallBodyBytes // so that a stranger reserves no memory
+const maxLoginBytes = slowclient.SmallBodyBytes // so that a stranger reserves no memory
 
 // ErrNoCredentials means that a request does not try to log in.
 var ErrNoCredentials = errors.New("no credentials")

@@ -106,7 +106,7 @@ func (b recordBrowser) planSearch() (s *search, err error) {
 // fills the page from the other partitions.
 func (s *search) run() (err error) {
 	if s.filter.IsSet() {
-		s.Direct = &records.DirectFetcher{ClientID: relay.ClientID, Dial: s.dial}
+		s.Direct = &records.DirectFetcher{ClientID: userconn.ClientID, Dial: s.dial}
 		defer s.Direct.Close()
 	}
 	limits := scanLimits{backward: s.readsBackward(), records: page.RowsPerPage, time: scanTime, eager: true}

@@ -43,7 +43,7 @@ func (p protoPart) choose(v *request, subject, message string) (_ *recordops.Unf
 	}
 	chosen, err := recordops.LatestProtobuf(v.ctx, schemaops.New(v.ops()), subject)
 	if err != nil {
-		return nil, nil, toHTTPError(fault.Wrap(p.label+" subject", err))
+		return nil, nil, toHTTPError(operr.Wrap(p.label+" subject", err))
 	}
 	unframed, err := chosen.Message(message)
 	if err != nil {

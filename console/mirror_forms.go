@@ -31,7 +31,7 @@ func mirrorTabs(v *request, name, current string) {
 
 // mirrorChange is the page that pauses a mirror, or the one that resumes it.
 type mirrorChange struct {
-	action private.MirrorAction
+	action kctlmsg.MirrorAction
 	state  metadata.MirrorState // of its topics afterwards
 	tab    string
 	// These phrases describe the change. Their subject is the mirror.
@@ -41,7 +41,7 @@ type mirrorChange struct {
 
 func pausePage(v *request) error {
 	return mirrorChange{
-		action: private.MirrorPause, state: metadata.MirrorPaused, tab: "Pause",
+		action: kctlmsg.MirrorPause, state: metadata.MirrorPaused, tab: "Pause",
 		will: "will stop copying", already: "is already paused", done: "is paused",
 		details: []string{
 			"The mirror topics remain read-only, and fall behind the source cluster until you resume the mirror.",
@@ -52,7 +52,7 @@ func pausePage(v *request) error {
 
 func resumePage(v *request) error {
 	return mirrorChange{
-		action: private.MirrorResume, state: metadata.MirrorMirroring, tab: "Resume",
+		action: kctlmsg.MirrorResume, state: metadata.MirrorMirroring, tab: "Resume",
 		will: "will resume copying", already: "has nothing to resume", done: "was resumed",
 		details: []string{
 			"Matching topics that were created on the source cluster while the mirror was paused will also be copied.",
@@ -74,7 +74,7 @@ func (c mirrorChange) show(v *request) error {
 		return httpErrorf(http.StatusNotFound, "Mirror %.200q does not exist.", name)
 	}
 	mirrorTabs(v, name, c.tab)
-	q := private.ChangeMirrorRequest{Name: name, Action: c.action, DryRun: true}
+	q := kctlmsg.ChangeMirrorRequest{Name: name, Action: c.action, DryRun: true}
 	plan, err := mirrorops.Client{Client: v.ops()}.Change(v.ctx, q)
 	if err != nil {
 		return toHTTPError(err)
@@ -86,7 +86,7 @@ func (c mirrorChange) show(v *request) error {
 	v.Command = fmt.Sprintf("kctl mirror %s %s", c.action, humanize.ShellQuote(name))
 	v.Headline(page.Info, fmt.Sprintf("Mirror %s %s %s.", name, c.will, humanize.Count(len(plan.Topics), "topic")),
 		slices.Concat(c.details, noteTexts(v, plan.Notes))...)
-	if c.action == private.MirrorResume {
+	if c.action == kctlmsg.MirrorResume {
 		showPendingDeletions(v, mirrorops.Client{Client: v.ops()}.WarnOfPendingDeletions(v.ctx, name))
 	}
 	var rows [][]any
@@ -102,10 +102,10 @@ func (c mirrorChange) show(v *request) error {
 	return nil
 }
 
-func (c mirrorChange) change(v *request, q private.ChangeMirrorRequest) ops.Change {
+func (c mirrorChange) change(v *request, q kctlmsg.ChangeMirrorRequest) ops.Change {
 	v.redirect = mirrorLink(q.Name, q.Name).Href
 	v.setSuccessMessage("Mirror %s %s.", q.Name, c.done)
-	var changed private.ChangeMirrorResponse
+	var changed kctlmsg.ChangeMirrorResponse
 	ch := mirrorops.Client{Client: v.ops()}.ActionChange(q, &changed)
 	ch.Confirm = func(ctx context.Context) error {
 		if notes := noteTexts(v, changed.Notes); len(notes) > 0 { // such as a source that does not answer
@@ -114,7 +114,7 @@ func (c mirrorChange) change(v *request, q private.ChangeMirrorRequest) ops.Chan
 		err := v.ops().WaitForMetadata(ctx)
 		// The console reads the metadata that the replicas have applied, which trails the metadata log.
 		for err == nil && !c.isApplied(v.Image(), q.Name, changed.Topics) {
-			if !tick.Sleep(ctx.Done(), 10*time.Millisecond) {
+			if !timeutil.Sleep(ctx.Done(), 10*time.Millisecond) {
 				return errors.New("the new state of the mirror does not appear in this broker's metadata")
 			}
 		}

@@ -20,39 +20,39 @@ import (
 )
 
 var mirrorTones = map[string]page.Tone{
-	private.StateMirroring: page.Good, private.StatePaused: page.Warn, private.StateStopping: page.Warn, private.StateFailed: page.Bad,
+	kctlmsg.StateMirroring: page.Good, kctlmsg.StatePaused: page.Warn, kctlmsg.StateStopping: page.Warn, kctlmsg.StateFailed: page.Bad,
 }
 
 // progressInfo is how far a mirror, a topic or a partition has got.
 type progressInfo struct {
-	private.MirrorLag
+	kctlmsg.MirrorLag
 	state     string
 	ended     bool
 	obstacles []mirror.Obstacle
 }
 
-func mirrorProgress(m private.Mirror) progressInfo {
+func mirrorProgress(m kctlmsg.Mirror) progressInfo {
 	return progressInfo{m.MirrorLag, m.State, mirror.HasEnded(m.State), mirror.Obstacles(m, 0)}
 }
 
-func partProgress(state string, l private.MirrorLag, ended bool) progressInfo {
+func partProgress(state string, l kctlmsg.MirrorLag, ended bool) progressInfo {
 	return progressInfo{l, state, ended, mirror.LagObstacles(l, 0)}
 }
 
 // badge shows the state. A running copy gets the colour of a warning while it is unknown how much
 // is missing, as when its source cluster does not answer.
 func (p progressInfo) badge() page.Badge {
-	if p.state == private.StateMirroring && mirror.PercentCopied(p.MirrorLag, p.obstacles) < 0 {
+	if p.state == kctlmsg.StateMirroring && mirror.PercentCopied(p.MirrorLag, p.obstacles) < 0 {
 		return badge(page.Warn, p.state)
 	}
 	return badge(cmp.Or(mirrorTones[p.state], page.Info), p.state)
 }
 
-func lagCell(l private.MirrorLag) any {
+func lagCell(l kctlmsg.MirrorLag) any {
 	if l.Last == nil {
 		return l.LagRecords
 	}
-	unknown := page.Hinted{Value: toneIf(true, page.Warn, readmodel.Unknown), Hint: mirrorops.LastLagText(*l.Last)}
+	unknown := page.Hinted{Value: toneIf(true, page.Warn, clusterview.Unknown), Hint: mirrorops.LastLagText(*l.Last)}
 	return page.DisplayValue{As: unknown, Export: l.LagRecords}
 }
 
@@ -62,20 +62,20 @@ func mirrorLink(text, name string) page.Link {
 
 // mirrorStatus asks for the status that `kctl mirror status` shows. It sends no request if the
 // cluster has no mirrors.
-func (v *request) mirrorStatus(q private.MirrorsRequest) ([]private.Mirror, error) {
+func (v *request) mirrorStatus(q kctlmsg.MirrorsRequest) ([]kctlmsg.Mirror, error) {
 	all := metadata.MirrorsOf(v.Image())
 	if _, ok := all.Get(q.Name); all.Len() == 0 || q.Name != "" && !ok {
 		return nil, nil
 	}
 	ctx, cancel := v.shortContext()
 	defer cancel()
-	status, err := private.DescribeMirrors.Call(ctx, v.client.SeedBrokers()[0], q)
+	status, err := kctlmsg.DescribeMirrors.Call(ctx, v.client.SeedBrokers()[0], q)
 	return status.Mirrors, cmp.Or(err, status.Err())
 }
 
 func mirrorsPage(v *request) error {
 	name := v.param("mirror")
-	mirrors, err := v.mirrorStatus(private.MirrorsRequest{Name: name, Partitions: name != ""})
+	mirrors, err := v.mirrorStatus(kctlmsg.MirrorsRequest{Name: name, Partitions: name != ""})
 	switch {
 	case err != nil:
 		return err
@@ -127,9 +127,9 @@ func (p progressInfo) caughtUpCell() any {
 	return page.DisplayValue{As: "yes", Export: true}
 }
 
-func showMirrorFindings(v *request, mirrors []private.Mirror) {
+func showMirrorFindings(v *request, mirrors []kctlmsg.Mirror) {
 	showFindingsAbout(v, health.PartMirrors, func(f health.Finding) bool {
-		return slices.ContainsFunc(mirrors, func(m private.Mirror) bool { return m.Name == f.Mirror }) &&
+		return slices.ContainsFunc(mirrors, func(m kctlmsg.Mirror) bool { return m.Name == f.Mirror }) &&
 			(f.Severity != health.Info || v.param("mirror") == "") // a mirror's page has the whole lists
 	})
 }
@@ -142,7 +142,7 @@ func tableIfAny(v *request, title, columns string, rows [][]any) *page.Table {
 	return v.Table(title, columns, rows)
 }
 
-func showMirror(v *request, m private.Mirror) {
+func showMirror(v *request, m kctlmsg.Mirror) {
 	mirrorTabs(v, m.Name, "Status")
 	v.Command = "kctl mirror status " + humanize.ShellQuote(m.Name)
 	p := mirrorProgress(m)
@@ -157,7 +157,7 @@ func showMirror(v *request, m private.Mirror) {
 	for _, o := range p.obstacles {
 		v.Note(page.Info, "The mirror has not caught up: "+o.Reason+".")
 	}
-	showMirrorFindings(v, []private.Mirror{m})
+	showMirrorFindings(v, []kctlmsg.Mirror{m})
 	waits := tableIfAny(v, "Cut-over waits for", "Reason", noteRows(v, m.Waiting))
 	waits.Title = "Why the cutover is waiting" // exports know the table as "cut_over_waits_for"
 	if !m.Ending() {
@@ -178,10 +178,10 @@ func showMirror(v *request, m private.Mirror) {
 	v.Table("Settings", "Setting, Value", settings)
 }
 
-func showMirrorTopics(v *request, m private.Mirror) {
+func showMirrorTopics(v *request, m kctlmsg.Mirror) {
 	var topics, partitions [][]any
 	for _, t := range m.Topics {
-		if t.Name == private.HiddenName || !v.seesTopic(t.Name) {
+		if t.Name == kctlmsg.HiddenName || !v.seesTopic(t.Name) {
 			continue
 		}
 		progress := partProgress(t.State, t.MirrorLag, t.Ended())
@@ -202,10 +202,10 @@ func showMirrorTopics(v *request, m private.Mirror) {
 	showPendingDeletions(v, m)
 }
 
-func showPendingDeletions(v *request, m private.Mirror) {
+func showPendingDeletions(v *request, m kctlmsg.Mirror) {
 	var pending [][]any
 	for _, t := range m.Topics {
-		if t.Name == private.HiddenName || !v.seesTopic(t.Name) {
+		if t.Name == kctlmsg.HiddenName || !v.seesTopic(t.Name) {
 			continue
 		}
 		for _, p := range t.Pending {
@@ -220,7 +220,7 @@ func showPendingDeletions(v *request, m private.Mirror) {
 	tableIfAny(v, "Pending deletions", "Topic, Partition, Change, Value, Due", pending)
 }
 
-func noteRows(v *request, notes []private.MirrorNote) (rows [][]any) {
+func noteRows(v *request, notes []kctlmsg.MirrorNote) (rows [][]any) {
 	for _, text := range noteTexts(v, notes) {
 		rows = append(rows, []any{text})
 	}
@@ -228,7 +228,7 @@ func noteRows(v *request, notes []private.MirrorNote) (rows [][]any) {
 }
 
 // noteTexts leaves out the notes about topics and groups that the user may not describe.
-func noteTexts(v *request, notes []private.MirrorNote) (texts []string) {
+func noteTexts(v *request, notes []kctlmsg.MirrorNote) (texts []string) {
 	for _, n := range notes {
 		if (n.Topic == "" || v.seesTopic(n.Topic)) && (n.Group == "" || v.may(acl.Describe, acl.Group, n.Group)) {
 			texts = append(texts, n.Text)

@@ -14,8 +14,8 @@ import (
 
 func TestVisiblePartOfAGroupKeepsUnknownLag(t *testing.T) {
 	v := &request{Backend: &Backend{Decide: func(r acl.Request) acl.Decision { return acl.Decision{Allowed: r.Name != "hidden"} }}}
-	g, _ := v.withVisibleTopics(readmodel.Group{Topics: []readmodel.TopicLag{
-		{Topic: "hidden"}, {Topic: "read"}, {Topic: "away", Lag: readmodel.Unknown, TimeLagMs: readmodel.Unknown},
+	g, _ := v.withVisibleTopics(clusterview.Group{Topics: []clusterview.TopicLag{
+		{Topic: "hidden"}, {Topic: "read"}, {Topic: "away", Lag: clusterview.Unknown, TimeLagMs: clusterview.Unknown},
 	}})
 	if g.Lag.Known() || g.TimeLagMs.Known() {
 		t.Errorf("%+v", g)
@@ -26,10 +26,10 @@ func TestGroupPageNamesNoHiddenTransaction(t *testing.T) {
 	v := &request{Backend: &Backend{Decide: func(r acl.Request) acl.Decision {
 		return acl.Decision{Allowed: r.Type != acl.TransactionalID && r.Name != "hidden"}
 	}}}
-	p := v.visibleProgress(readmodel.Group{Progress: private.GroupProgress{Topics: []private.TopicProgress{
-		{Topic: "hidden"}, {Topic: "read", Held: private.WaitingPartition{Partitions: 1, Txn: "secret"}},
+	p := v.visibleProgress(clusterview.Group{Progress: kctlmsg.GroupProgress{Topics: []kctlmsg.TopicProgress{
+		{Topic: "hidden"}, {Topic: "read", Held: kctlmsg.WaitingPartition{Partitions: 1, Txn: "secret"}},
 	}}})
-	if len(p.Topics) != 1 || p.Topics[0].Held != (private.WaitingPartition{Partitions: 1}) {
+	if len(p.Topics) != 1 || p.Topics[0].Held != (kctlmsg.WaitingPartition{Partitions: 1}) {
 		t.Errorf("%+v", p)
 	}
 }
@@ -58,7 +58,7 @@ func TestPartialCSVExportIsNamedIncomplete(t *testing.T) {
 }
 
 func TestPagesWarnWhileBrokersAreUnresponsive(t *testing.T) {
-	v := &request{Page: new(page.Page), view: &readmodel.View{Unreported: []int32{3}}}
+	v := &request{Page: new(page.Page), view: &clusterview.View{Unreported: []int32{3}}}
 	v.URL = &url.URL{RawQuery: "format=json"}
 	if err := groupsPage(v); err != nil || !strings.HasPrefix(v.Tables[0].Empty, "Some groups could not be listed") {
 		t.Errorf("groups: %q, %v", v.Tables[0].Empty, err)

@@ -29,13 +29,13 @@ func (v *request) ops() ops.Client {
 // warn adds a warning, unless the page already shows it in the message of the action that led here.
 // The warnings of a posted form are all kept, because they become that message.
 func (v *request) warn(format string, args ...any) {
-	text := fault.WithoutCodes(fmt.Sprintf(format, args...))
+	text := operr.WithoutCodes(fmt.Sprintf(format, args...))
 	if v.posted() || !slices.ContainsFunc(v.Notes, func(n page.Note) bool { return strings.Contains(n.Text, text) }) {
 		v.Note(page.Warn, text)
 	}
 }
 
-// connect returns a Kafka client with the user's permissions. Package relay says why the check of
+// connect returns a Kafka client with the user's permissions. Package userconn says why the check of
 // the login comes second.
 func (v *request) connect(more ...kgo.Opt) (*kgo.Client, error) {
 	client, err := v.Relay.Client(v.identity(), more...)
@@ -59,22 +59,22 @@ func detachFromSession(step ops.Step) ops.Step {
 	}
 }
 
-var statusByErrorKind = map[fault.Kind]int{
-	fault.Invalid: http.StatusBadRequest, fault.NotFound: http.StatusNotFound, fault.Conflict: http.StatusConflict,
-	fault.Precondition: http.StatusConflict, fault.Timeout: http.StatusServiceUnavailable,
+var statusByErrorKind = map[operr.Kind]int{
+	operr.Invalid: http.StatusBadRequest, operr.NotFound: http.StatusNotFound, operr.Conflict: http.StatusConflict,
+	operr.Precondition: http.StatusConflict, operr.Timeout: http.StatusServiceUnavailable,
 }
 
 // toHTTPError turns the error of an operation into an error with an HTTP status and a text for the
 // page. It returns nil for nil.
 func toHTTPError(err error) error {
-	if several, ok := errors.AsType[*fault.MultiError](err); ok {
+	if several, ok := errors.AsType[*operr.MultiError](err); ok {
 		return httpError{statusOf(toHTTPError(several.First())), err.Error()}
 	}
-	if errors.Is(err, fault.ErrDenied) {
+	if errors.Is(err, operr.ErrDenied) {
 		return httpError{http.StatusForbidden, err.Error()}
 	}
 	for e := err; e != nil; {
-		f, ok := errors.AsType[*fault.Error](e)
+		f, ok := errors.AsType[*operr.Error](e)
 		if !ok {
 			break
 		}
@@ -86,7 +86,7 @@ func toHTTPError(err error) error {
 	if errors.Is(err, kerr.UnknownTopicOrPartition) {
 		return httpError{http.StatusNotFound, err.Error()}
 	}
-	if b, ok := errors.AsType[*fault.BrokerError](err); ok {
+	if b, ok := errors.AsType[*operr.BrokerError](err); ok {
 		return withBrokerMessage(err, b.Message)
 	}
 	return err

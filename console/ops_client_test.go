@@ -11,13 +11,13 @@ import (
 )
 
 func TestOperationErrorsMapToHTTPStatuses(t *testing.T) {
-	busy := &fault.Error{Kind: fault.Precondition, Text: "busy"}
-	denied := fault.WithMessage(kerr.TopicAuthorizationFailed, "not you")
+	busy := &operr.Error{Kind: operr.Precondition, Text: "busy"}
+	denied := operr.WithMessage(kerr.TopicAuthorizationFailed, "not you")
 	for want, err := range map[string]error{
-		"409 group g: busy":               fault.Wrap("group g", busy),
-		"400 no":                          fault.Invalidf("no"),
-		"403 not you":                     fault.Wrap("topic t", denied),
-		"409 2 errors:\n  busy\n  closed": fault.Join(busy, errors.New("closed")),
+		"409 group g: busy":               operr.Wrap("group g", busy),
+		"400 no":                          operr.Invalidf("no"),
+		"403 not you":                     operr.Wrap("topic t", denied),
+		"409 2 errors:\n  busy\n  closed": operr.Join(busy, errors.New("closed")),
 		"503 closed":                      errors.New("closed"),
 	} {
 		if got := fmt.Sprint(statusOf(toHTTPError(err)), " ", toHTTPError(err)); got != want {

@@ -18,7 +18,7 @@ import (
 const (
 	excerptRows = 5
 	// highTimeLag is the time lag from which the overview highlights a consumer group.
-	highTimeLag = readmodel.Count(10 * time.Minute / time.Millisecond)
+	highTimeLag = clusterview.Count(10 * time.Minute / time.Millisecond)
 )
 
 // toneIf colours a value with the tone if the condition is true.
@@ -37,7 +37,7 @@ func problemCountCell(v *request, n int, tone page.Tone) any {
 		return lastKnownCell(v, n)
 	}
 	if !v.view.Size.Known() && n == 0 {
-		return toneIf(true, page.Warn, readmodel.Unknown)
+		return toneIf(true, page.Warn, clusterview.Unknown)
 	}
 	return toneIf(n > 0, tone, n)
 }
@@ -45,7 +45,7 @@ func problemCountCell(v *request, n int, tone page.Tone) any {
 // leaderlessCell is problemCountCell for leaderless partitions. Their number is known as long as the
 // silent brokers lead none.
 func leaderlessCell(v *request) any {
-	leadsSilently := func(b readmodel.Broker) bool { return b.Node == nil && b.Leaders > 0 }
+	leadsSilently := func(b clusterview.Broker) bool { return b.Node == nil && b.Leaders > 0 }
 	if v.view.Controller < 0 || slices.ContainsFunc(v.view.Brokers, leadsSilently) {
 		return problemCountCell(v, v.view.Leaderless, page.Bad)
 	}
@@ -59,7 +59,7 @@ func lastKnownCell(v *request, n int) any {
 	if v.view.Controller >= 0 {
 		return n
 	}
-	shown := page.Hinted{Value: toneIf(true, page.Warn, readmodel.Unknown), Hint: fmt.Sprint("was ", n)}
+	shown := page.Hinted{Value: toneIf(true, page.Warn, clusterview.Unknown), Hint: fmt.Sprint("was ", n)}
 	if n == 0 {
 		return shown
 	}
@@ -68,7 +68,7 @@ func lastKnownCell(v *request, n int) any {
 
 // totalSizeCell returns the cell for a size that is summed over all brokers. While brokers do not
 // answer, a hint says that their share is missing.
-func totalSizeCell(v *request, size readmodel.Count) any {
+func totalSizeCell(v *request, size clusterview.Count) any {
 	if size.Known() && len(v.view.Unreported) > 0 {
 		return page.Hinted{Value: page.Bytes(size), Hint: "on live brokers"}
 	}
@@ -85,9 +85,9 @@ func overviewPage(v *request) error {
 	v.Tile("Partitions", view.Health.Partitions)
 	v.Tile("Leaderless", leaderlessCell(v))
 	v.Tile("Under-replicated", problemCountCell(v, view.UnderReplicated, page.Warn))
-	groups := readmodel.Unknown
+	groups := clusterview.Unknown
 	if view.GroupsComplete {
-		groups = readmodel.Count(len(view.Groups))
+		groups = clusterview.Count(len(view.Groups))
 	}
 	v.Tile("Groups", groups)
 	v.Tile("Stored", totalSizeCell(v, view.Size))
@@ -97,8 +97,8 @@ func overviewPage(v *request) error {
 	if v.hasNoTopics() {
 		showGettingStarted(v)
 	} else if v.Format() == "" {
-		v.addCharts([]readmodel.Series{
-			{Of: readmodel.BytesIn, Cluster: true}, {Of: readmodel.BytesOut, Cluster: true}, {Of: readmodel.Lag, Cluster: true},
+		v.addCharts([]clusterview.Series{
+			{Of: clusterview.BytesIn, Cluster: true}, {Of: clusterview.BytesOut, Cluster: true}, {Of: clusterview.Lag, Cluster: true},
 		}, view.BytesIn, view.BytesOut, view.Lag)
 		slowestGroups(v)
 		busiestTopics(v)
@@ -140,7 +140,7 @@ func (v *request) firstLeaderlessPartition() (name string) {
 		if t.Leaderless == 0 || !v.seesTopic(t.Name) {
 			continue
 		}
-		isLeaderless := func(p readmodel.Partition) bool { return p.Leader == metadata.NoBroker }
+		isLeaderless := func(p clusterview.Partition) bool { return p.Leader == metadata.NoBroker }
 		name = fmt.Sprint(t.Name, "/", slices.IndexFunc(v.view.Partitions(t.Name), isLeaderless))
 		if !t.Internal {
 			break
@@ -163,7 +163,7 @@ func emptyGroupsText(v *request, sentence string) string {
 
 // setGroupHeadline points out a lagging group at the top of the page. It replaces a lead sentence
 // that says that all is well, and is added below any other lead sentence.
-func setGroupHeadline(v *request, g readmodel.Group) {
+func setGroupHeadline(v *request, g clusterview.Group) {
 	behind := fmt.Sprintf("%s is %s behind.", page.Truncate(g.ID, 200), page.DisplayText(page.Millis(g.TimeLagMs)))
 	if g.TimeLagMs <= 0 {
 		behind = page.Truncate(g.ID, 200) + " needs attention."
@@ -177,12 +177,12 @@ func setGroupHeadline(v *request, g readmodel.Group) {
 	}
 }
 
-func groupSentence(v *request, g readmodel.Group) health.Diagnosis {
+func groupSentence(v *request, g clusterview.Group) health.Diagnosis {
 	return health.DiagnoseGroup(v.visibleProgress(g))[0]
 }
 
 func slowestGroups(v *request) {
-	var groups []*readmodel.Group
+	var groups []*clusterview.Group
 	for i := range v.view.Groups {
 		if g := &v.view.Groups[i]; g.Lag != 0 && v.may(acl.Describe, acl.Group, g.ID) {
 			if part, whole := v.withVisibleTopics(*g); !whole {
@@ -196,7 +196,7 @@ func slowestGroups(v *request) {
 			}
 		}
 	}
-	slices.SortFunc(groups, func(a, b *readmodel.Group) int { // as unsigned, the unknown come first
+	slices.SortFunc(groups, func(a, b *clusterview.Group) int { // as unsigned, the unknown come first
 		if order := cmp.Or(cmp.Compare(uint64(b.TimeLagMs), uint64(a.TimeLagMs)), cmp.Compare(b.Lag, a.Lag)); order != 0 {
 			return order
 		}
@@ -210,7 +210,7 @@ func slowestGroups(v *request) {
 		}
 	}
 	groups = groups[:min(len(groups), excerptRows)]
-	var most readmodel.Count
+	var most clusterview.Count
 	for _, g := range groups {
 		most = max(most, g.Lag)
 	}
@@ -225,13 +225,13 @@ func slowestGroups(v *request) {
 }
 
 func busiestTopics(v *request) {
-	var topics []*readmodel.Topic
+	var topics []*clusterview.Topic
 	for i, t := range v.view.Topics {
 		if !t.Internal && v.seesTopic(t.Name) {
 			topics = append(topics, &v.view.Topics[i])
 		}
 	}
-	slices.SortStableFunc(topics, func(a, b *readmodel.Topic) int {
+	slices.SortStableFunc(topics, func(a, b *clusterview.Topic) int {
 		return cmp.Or(cmp.Compare(b.BytesIn, a.BytesIn), cmp.Compare(b.BytesOut, a.BytesOut), cmp.Compare(b.Size, a.Size))
 	})
 	var rows [][]any
@@ -278,7 +278,7 @@ func showGettingStarted(v *request) {
 }
 
 func (v *request) hasNoTopics() bool {
-	return !slices.ContainsFunc(v.view.Topics, func(t readmodel.Topic) bool { return !t.Internal })
+	return !slices.ContainsFunc(v.view.Topics, func(t clusterview.Topic) bool { return !t.Internal })
 }
 
 func showConnectInstructions(v *request) {

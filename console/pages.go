@@ -41,8 +41,8 @@ const (
 type Backend struct {
 	ID     int32
 	Name   string // of the cluster
-	Model  *readmodel.Service
-	Relay  *relay.Relay
+	Model  *clusterview.Service
+	Relay  *userconn.Relay
 	Image  func() *metadata.Image
 	Decide func(acl.Request) acl.Decision
 	Audit  *audit.Logger
@@ -53,7 +53,7 @@ type Backend struct {
 	// Findings is the examination behind the pages.
 	Findings HealthChecker
 	// Events reads a page of the history.
-	Events func(context.Context, private.EventQuery, health.AuthorizeFunc) private.Events
+	Events func(context.Context, kctlmsg.EventQuery, health.AuthorizeFunc) kctlmsg.Events
 	// FencedFor is how long this broker has known another to be fenced.
 	FencedFor func(metadata.BrokerID) time.Duration
 	// RequestName returns what people call the API that metrics know by this label.
@@ -81,7 +81,7 @@ type site struct {
 	sessions          *sessions
 	submissions       submissions
 	scans, exports    chan struct{}
-	tails             *fair.Slots
+	tails             *fairshare.Slots
 	reassignmentMeter partitionops.ProgressMeter
 }
 
@@ -136,7 +136,7 @@ func routes() []route {
 
 // Pages serves the web console and leaves all other paths to next.
 func Pages(o PageOptions, next http.Handler) http.Handler {
-	s := &site{PageOptions: o, sessions: newSessions(), tails: &fair.Slots{Limit: maxTails}}
+	s := &site{PageOptions: o, sessions: newSessions(), tails: &fairshare.Slots{Limit: maxTails}}
 	s.scans, s.exports = make(chan struct{}, maxScans), make(chan struct{}, maxExports)
 	s.submissions.known = map[submissionKey]*submission{}
 	all := s.endpoints()
@@ -181,7 +181,7 @@ func (s *site) handler(rt route) http.HandlerFunc {
 			v.respond(err)
 			return
 		}
-		lobby.Admit(r.Context())
+		preauth.Admit(r.Context())
 		if v.posted() {
 			var end func()
 			r, end = detachFromClient(r)

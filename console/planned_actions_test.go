@@ -243,8 +243,8 @@ func TestPauseAndResumeAMirror(t *testing.T) {
 	client := connect(t, b.Bootstrap(), kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "test"))
 	u, from := newUser(t, b), map[string]string{"bootstrap.servers": source.Bootstrap()[0]}
 	retry(t, func() error { // until the cluster's level has risen
-		q := private.CreateMirrorRequest{Name: "old", Settings: from}
-		plan, err := private.CreateMirror.Call(t.Context(), client, q)
+		q := kctlmsg.CreateMirrorRequest{Name: "old", Settings: from}
+		plan, err := kctlmsg.CreateMirror.Call(t.Context(), client, q)
 		return cmp.Or(err, plan.Err())
 	})
 	const pause, resume = "/mirrors/pause?mirror=old", "/mirrors/resume?mirror=old"
@@ -271,8 +271,8 @@ func TestPauseAndResumeAMirror(t *testing.T) {
 		t.Error("a resume without its source looks like a success")
 	}
 
-	failover := private.ChangeMirrorRequest{Name: "old", Action: private.MirrorFailover}
-	if err := certstest.Must(private.ChangeMirror.Call(t.Context(), client, failover)).Err(); err != nil {
+	failover := kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorFailover}
+	if err := certstest.Must(kctlmsg.ChangeMirror.Call(t.Context(), client, failover)).Err(); err != nil {
 		t.Fatal(err)
 	}
 	u.await(409, pause, "mirroring has ended")

@@ -106,7 +106,7 @@ func parseFilter(v *request) (f *recordops.Filter, err error) {
 		f.Key = recordops.NewKeyQuery(key)
 	}
 	if expr := v.param("filter"); expr != "" {
-		if f.Regex, err = pattern.CompileBounded(expr); err != nil {
+		if f.Regex, err = lazyregexp.CompileBounded(expr); err != nil {
 			return nil, invalid("Regular expression: %v", err)
 		}
 	}

@@ -39,10 +39,10 @@ type request struct {
 	cookie, principal string
 	auth              AuthInfo
 	hasSession        bool
-	form              stall.Body
+	form              slowclient.Body
 	host              netip.Addr
-	view              *readmodel.View // not filtered: pages must ask may
-	client            *kgo.Client     // acts as the principal
+	view              *clusterview.View // not filtered: pages must ask may
+	client            *kgo.Client       // acts as the principal
 	admin             *kadm.Client
 	redirect          string
 	resultMessage     string // what an action has changed
@@ -50,7 +50,7 @@ type request struct {
 	cannotApply       error                                      // why the posted form must not be applied
 	applying          bool                                       // its change has begun
 	failure           error                                      // of its action
-	impairments       func(int32) (private.ImpairedBroker, bool) // set by the first call of impairment
+	impairments       func(int32) (kctlmsg.ImpairedBroker, bool) // set by the first call of impairment
 }
 
 type httpError struct {
@@ -82,7 +82,7 @@ func statusOf(err error) int {
 		return r.status
 	}
 	switch k, ok := errors.AsType[*kerr.Error](err); {
-	case fault.IsTooLong(err):
+	case operr.IsTooLong(err):
 		return http.StatusBadRequest
 	case !ok || k.Retriable:
 		return http.StatusServiceUnavailable
@@ -95,7 +95,7 @@ func statusOf(err error) int {
 func (v *request) fail(err error) {
 	if err != nil {
 		v.Status = statusOf(err)
-		v.Note(page.Bad, page.Truncate(fault.WithoutCodes(err.Error()), 1000))
+		v.Note(page.Bad, page.Truncate(operr.WithoutCodes(err.Error()), 1000))
 	}
 }
 
@@ -103,7 +103,7 @@ func (v *request) fail(err error) {
 // page is still shown.
 func (v *request) warnIfIncomplete(err error) {
 	if err != nil {
-		v.MarkIncomplete("This page is incomplete: " + page.Truncate(fault.WithoutCodes(err.Error()), 1000))
+		v.MarkIncomplete("This page is incomplete: " + page.Truncate(operr.WithoutCodes(err.Error()), 1000))
 	}
 }
 
@@ -185,7 +185,7 @@ func (v *request) addQueryForm(title string, fields ...page.Field) {
 	v.Query = &page.Form{Title: title, Fields: fields}
 }
 
-func (v *request) history(span time.Duration, series ...readmodel.Series) (time.Time, []page.Sparkline) {
+func (v *request) history(span time.Duration, series ...clusterview.Series) (time.Time, []page.Sparkline) {
 	h := v.Model.History(v.ctx, span, series...)
 	trends := make([]page.Sparkline, len(series))
 	for i, points := range h.Points {
@@ -198,7 +198,7 @@ func (v *request) history(span time.Duration, series ...readmodel.Series) (time.
 
 // addCharts adds a chart of each series over the time span that the user chose. The parameter now
 // holds the current value of each series.
-func (v *request) addCharts(series []readmodel.Series, now ...readmodel.Count) {
+func (v *request) addCharts(series []clusterview.Series, now ...clusterview.Count) {
 	span := 15 * time.Minute
 	v.Span = "15m"
 	for _, choice := range []string{"15m", "1h", "6h", "24h"} {
@@ -212,11 +212,11 @@ func (v *request) addCharts(series []readmodel.Series, now ...readmodel.Count) {
 	v.Marks = chartMarks(v, series[0], start)
 	for i, s := range series {
 		switch s.Of {
-		case readmodel.BytesIn:
+		case clusterview.BytesIn:
 			page.AddChart(v.Page, "Produced", start, trends[i], page.Rate(now[i]))
-		case readmodel.BytesOut:
+		case clusterview.BytesOut:
 			page.AddChart(v.Page, "Consumed", start, trends[i], page.Rate(now[i]))
-		case readmodel.Lag:
+		case clusterview.Lag:
 			page.AddChart(v.Page, "Lag in records", start, trends[i], now[i])
 		}
 	}

@@ -214,7 +214,7 @@ func (c *routeCall) readResponse() (status int, text string) {
 
 func (g *routeFixture) revoke(user string) {
 	retry(g.t, func() error { // until the cluster's level has risen
-		done, err := private.Revoke.Call(g.t.Context(), g.client, private.RevokeRequest{Principal: "User:" + user})
+		done, err := kctlmsg.Revoke.Call(g.t.Context(), g.client, kctlmsg.RevokeRequest{Principal: "User:" + user})
 		return cmp.Or(err, done.Err())
 	})
 }

@@ -172,7 +172,7 @@ func checkAccess(v *request) error {
 	if err := cmp.Or(badType, err); err != nil {
 		return toHTTPError(err)
 	}
-	d, err := private.CheckACL.Call(v.ctx, v.client.SeedBrokers()[0], private.CheckACLRequest{
+	d, err := kctlmsg.CheckACL.Call(v.ctx, v.client.SeedBrokers()[0], kctlmsg.CheckACLRequest{
 		Principal: aclrules.Principal(get("principal")), Host: get("host"),
 		Groups:    ops.GroupPrincipals(strings.Split(v.param("groups"), ";")),
 		Operation: int8(op), ResourceType: int8(t), Resource: cmp.Or(get("resource"), acl.ClusterName),
@@ -247,7 +247,7 @@ func removeACLs(v *request, have ops.ACLs) (ch ops.Change, _ error) {
 
 // confirmLockout returns ch, with the question about a lockout if it removes the last administrator.
 func (v *request) confirmLockout(ch ops.Change, change ops.AccessChange) ops.Change {
-	v.ops().ConfirmLockout(v.ctx, &ch, change, func() *private.Caller { return &private.Caller{Principal: v.principal} })
+	v.ops().ConfirmLockout(v.ctx, &ch, change, func() *kctlmsg.Caller { return &kctlmsg.Caller{Principal: v.principal} })
 	return ch
 }
 

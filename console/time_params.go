@@ -19,19 +19,19 @@ func (v *request) parseTime(text string) (time.Time, error) {
 	zone, err := time.LoadLocation(v.param("zone"))
 	if err != nil || zone == time.Local {
 		zone = time.UTC
-		if timetext.HasNoZone(text) {
+		if timeparse.HasNoZone(text) {
 			return time.Time{}, invalid("Your time zone %.60q is unknown. Add a UTC offset such as +01:00 to the time.",
 				v.param("zone"))
 		}
 	}
-	_, noAge := timetext.Duration(text)
+	_, noAge := timeparse.Duration(text)
 	switch number := strings.Trim(text, "+-.0123456789") == "" && strings.Count(text, "-") < 2; {
 	case number && (text == "" || strings.ContainsAny(text, "+-.")): // it is probably meant as a shift
 		return time.Time{}, invalid("%q is not a valid time. Use a format such as 2026-01-31 14:30 or -2h.", text)
 	case !number && noAge == nil:
 		text = "-" + text // nothing lies in the future
 	}
-	t, err := timetext.TimeIn(text, time.Now(), zone)
+	t, err := timeparse.TimeIn(text, time.Now(), zone)
 	if err != nil {
 		return time.Time{}, invalid("%s.", err)
 	}
@@ -53,8 +53,8 @@ func (v *request) timeParam(name string) (time.Time, error) {
 		understood += t.UTC().Format(" (2006-01-02 15:04:05 UTC)")
 	}
 	v.Note(page.Info, fmt.Sprintf("%.60q is interpreted as %s.", text, understood))
-	if timetext.MayBeSecondsOrYear(text) {
-		v.Note(page.Warn, fmt.Sprintf(timetext.WrongUnitWarning+".", text))
+	if timeparse.MayBeSecondsOrYear(text) {
+		v.Note(page.Warn, fmt.Sprintf(timeparse.WrongUnitWarning+".", text))
 	}
 	return t, nil
 }
@@ -62,7 +62,7 @@ func (v *request) timeParam(name string) (time.Time, error) {
 // pinTime adds its UTC offset to a local time in the page's address, before a form shows it. The
 // time then keeps its meaning if somebody in another zone opens the address and submits the form.
 func (v *request) pinTime(name string) {
-	if t, err := v.parseTime(v.param(name)); err == nil && timetext.HasNoZone(strings.TrimSpace(v.param(name))) {
+	if t, err := v.parseTime(v.param(name)); err == nil && timeparse.HasNoZone(strings.TrimSpace(v.param(name))) {
 		address, q := *v.URL, v.URL.Query()
 		q.Set(name, t.Format("2006-01-02 15:04:05.999999999 -07:00"))
 		address.RawQuery = q.Encode()

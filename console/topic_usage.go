@@ -63,7 +63,7 @@ func fillUsage(v *request, rows [][]any) {
 }
 
 func groupCountCell(u *ops.Usage) any {
-	n := readmodel.Count(u.KnownGroups())
+	n := clusterview.Count(u.KnownGroups())
 	if n.Known() && len(u.GroupsMissing) > 0 {
 		return page.DisplayValue{As: u.GroupCountText(), Export: n}
 	}
@@ -73,7 +73,7 @@ func groupCountCell(u *ops.Usage) any {
 func lastWriteCell(u *ops.Usage) any {
 	switch {
 	case u.LastWriteMissing != "":
-		return readmodel.Unknown
+		return clusterview.Unknown
 	case u.LastWrite.IsZero():
 		return page.DisplayValue{As: u.LastWriteText(time.Now())}
 	}

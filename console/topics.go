@@ -20,7 +20,7 @@ import (
 )
 
 // healthCell says the worst that is known of a topic, given the findings about it.
-func healthCell(v *request, t *readmodel.Topic, r health.Result, found []health.Finding) any {
+func healthCell(v *request, t *clusterview.Topic, r health.Result, found []health.Finding) any {
 	state := replicationBadge(v, t)
 	switch worst, bad := health.MostSevere(found); {
 	case v.view.Controller < 0, state.Tone == page.Bad, state.Tone == page.Warn && worst.Severity != health.Critical:
@@ -36,7 +36,7 @@ func healthCell(v *request, t *readmodel.Topic, r health.Result, found []health.
 }
 
 // replicationBadge is what the metadata alone says of a topic.
-func replicationBadge(v *request, t *readmodel.Topic) page.Badge {
+func replicationBadge(v *request, t *clusterview.Topic) page.Badge {
 	switch h := t.Health; {
 	case h.Leaderless > 0:
 		return badge(page.Bad, "leaderless")
@@ -68,7 +68,7 @@ func topicsPage(v *request) error {
 		}
 		var slowest, lag any = "", nil
 		if !v.view.GroupsComplete {
-			lag = readmodel.Unknown
+			lag = clusterview.Unknown
 		}
 		for _, g := range t.Groups {
 			if v.may(acl.Describe, acl.Group, g.Group) {
@@ -79,7 +79,7 @@ func topicsPage(v *request) error {
 		rows = append(rows, []any{
 			topicCell(v, t.Name), healthCell(v, &t, r, found[t.Name]), t.Partitions, t.ReplicationFactor, t.Records,
 			page.Bytes(t.Size), page.Rate(t.BytesIn), page.Rate(t.BytesOut), slowest, lag,
-			readmodel.Unknown, readmodel.Unknown, // see topicsTable
+			clusterview.Unknown, clusterview.Unknown, // see topicsTable
 		})
 	}
 	topicsTable(v, rows).Empty = "No topics yet."
@@ -160,7 +160,7 @@ func topicPage(v *request, topic *metadata.Topic) error {
 	if len(topicConfig) > 0 {
 		v.Tile("Retention", retention(ops.TopicResource(t.Name), topicConfig))
 	}
-	v.addCharts([]readmodel.Series{{Of: readmodel.BytesIn, Name: t.Name}, {Of: readmodel.BytesOut, Name: t.Name}},
+	v.addCharts([]clusterview.Series{{Of: clusterview.BytesIn, Name: t.Name}, {Of: clusterview.BytesOut, Name: t.Name}},
 		t.BytesIn, t.BytesOut)
 	partitionsTable(v, t.Name)
 	var groups [][]any
@@ -180,7 +180,7 @@ func topicPage(v *request, topic *metadata.Topic) error {
 
 // setUnhealthyTopicHeadline sets the lead sentence of an unhealthy topic's page. The sentence names only
 // brokers that have replicas of the topic.
-func setUnhealthyTopicHeadline(v *request, t *readmodel.Topic) {
+func setUnhealthyTopicHeadline(v *request, t *clusterview.Topic) {
 	state := replicationBadge(v, t)
 	if state.Tone != page.Bad && state.Tone != page.Warn {
 		return
@@ -197,8 +197,8 @@ func setUnhealthyTopicHeadline(v *request, t *readmodel.Topic) {
 			offline = fmt.Sprint(t.Name, "/", p.Index)
 		}
 	}
-	c.Brokers = slices.DeleteFunc(c.Brokers, func(b private.Broker) bool { return !holds[metadata.BrokerID(b.ID)] })
-	c.Partitions = private.PartitionCounts{
+	c.Brokers = slices.DeleteFunc(c.Brokers, func(b kctlmsg.Broker) bool { return !holds[metadata.BrokerID(b.ID)] })
+	c.Partitions = kctlmsg.PartitionCounts{
 		Leaderless: t.Leaderless, UnderMinISR: t.UnderMinISR, UnderReplicated: t.UnderReplicated,
 	}
 	if text := health.Headline(c, offline, time.Now()); text != "" {
@@ -206,7 +206,7 @@ func setUnhealthyTopicHeadline(v *request, t *readmodel.Topic) {
 	}
 }
 
-func leaderOf(v *request, p readmodel.Partition) any {
+func leaderOf(v *request, p clusterview.Partition) any {
 	if p.Leader == metadata.NoBroker {
 		return page.DisplayValue{As: page.Toned{Tone: page.Bad, Value: "none"}}
 	}
@@ -214,7 +214,7 @@ func leaderOf(v *request, p readmodel.Partition) any {
 }
 
 // replicasOf marks the replicas that are not in sync, in words as well as in colour.
-func replicasOf(v *request, p readmodel.Partition) page.DisplayValue {
+func replicasOf(v *request, p clusterview.Partition) page.DisplayValue {
 	var list page.List
 	for _, id := range p.Replicas {
 		b, registered := v.view.Image.Broker(id)
@@ -252,7 +252,7 @@ func partitionsTable(v *request, topic string) {
 	}
 	t := v.Table("Partitions", "Partition, Leader, Replicas, ISR, ELR, Start, Last stable, End, Size", rows)
 	t.HideColumns("ISR")
-	if !slices.ContainsFunc(all, func(p readmodel.Partition) bool { return len(p.ELR) > 0 }) {
+	if !slices.ContainsFunc(all, func(p clusterview.Partition) bool { return len(p.ELR) > 0 }) {
 		t.HideColumns("ELR")
 	}
 }

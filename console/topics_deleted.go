@@ -59,7 +59,7 @@ func deletedTopicsPage(v *request) error {
 	return nil
 }
 
-func undeleteForm(v *request, cluster *archiveops.Client, t private.DeletedTopic) {
+func undeleteForm(v *request, cluster *archiveops.Client, t kctlmsg.DeletedTopic) {
 	v.addAction(page.Form{
 		Title: "Restore topic", Expanded: true,
 		Help: "Restores the records, the settings and the committed offsets of groups. Clients can use the topic " +

@@ -65,7 +65,7 @@ const maxSearchedPartitions = 1000
 
 type blockedPartition struct {
 	topic string
-	readmodel.Partition
+	clusterview.Partition
 }
 
 // hangingRows lists the transactions that are open in a partition although no coordinator will end
@@ -76,7 +76,7 @@ func hangingRows(v *request, waiting []blockedPartition) (rows [][]any) {
 		return cmp.Compare(b.HighWatermark-b.Stable, a.HighWatermark-a.Stable)
 	})
 	var set kadm.TopicsSet
-	ends := map[group.TopicPartition]readmodel.Count{}
+	ends := map[group.TopicPartition]clusterview.Count{}
 	for _, p := range waiting {
 		if len(ends) < maxSearchedPartitions && v.may(acl.Read, acl.Topic, p.topic) {
 			set.Add(p.topic, p.Index)
@@ -88,18 +88,18 @@ func hangingRows(v *request, waiting []blockedPartition) (rows [][]any) {
 			"transactions. The search covers at most %d partitions, and only topics that you have permission to read.",
 			len(ends), len(waiting), maxSearchedPartitions))
 	}
-	written := map[private.OpenTxn]time.Time{}
+	written := map[kctlmsg.OpenTxn]time.Time{}
 	found, err := ops.HangingSearch{
 		Producers: func(partitions kadm.TopicsSet) (inView []kadm.DescribedProducer, _ error) {
 			for _, p := range producersOf(v, partitions) {
 				end := ends[group.TopicPartition{Topic: p.Topic, Partition: p.Partition}]
-				if readmodel.Count(p.CurrentTxnStartOffset) < end {
+				if clusterview.Count(p.CurrentTxnStartOffset) < end {
 					inView, written[ops.OpenTxnOf(p)] = append(inView, p), time.UnixMilli(p.LastTimestamp)
 				}
 			}
 			return inView, nil
 		},
-		QueryCoordinators: func(open []private.OpenTxn) ([]private.OpenTxn, error) {
+		QueryCoordinators: func(open []kctlmsg.OpenTxn) ([]kctlmsg.OpenTxn, error) {
 			return health.WithCoordinatorState(v.Image(), open), nil
 		},
 	}.Run(set)

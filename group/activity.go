@@ -9,7 +9,7 @@ import (
 )
 
 // A group without members may be a service that has died, a job between two runs, or a finished
-// experiment. Its private.Activity tells them apart. That has no record of its own, but is a tagged
+// experiment. Its kctlmsg.Activity tells them apart. That has no record of its own, but is a tagged
 // field of records that are written anyway: the first offset of each commit, the record of a
 // classic group that has become empty, and the assignment epoch of the other types. The last one in
 // the log counts.
@@ -22,7 +22,7 @@ const longestJob, maxRunToIdleRatio = 12 * time.Hour, 4
 
 // activityTracker keeps an Activity up to date.
 type activityTracker struct {
-	private.Activity
+	kctlmsg.Activity
 	hasMembers bool  // the group had members at the last look
 	joinedMs   int64 // when it last got its first member
 	lastIdleMs int64 // the length of the last pause
@@ -41,7 +41,7 @@ func (a *activityTracker) observe(nowMs int64, members bool) {
 
 // commit notes a commit in a group without members.
 func (a *activityTracker) commit(nowMs int64) {
-	if a.Joined || a.LastMs == 0 || nowMs-a.LastMs > private.CommitGapMs {
+	if a.Joined || a.LastMs == 0 || nowMs-a.LastMs > kctlmsg.CommitGapMs {
 		a.resume(nowMs)
 	} else {
 		a.extend(nowMs)
@@ -72,7 +72,7 @@ func (a *activityTracker) resume(nowMs int64) {
 		if a.RanMs < 0 || regular {
 			a.RanMs, a.PauseMs = 0, max(a.PauseMs, idle)
 		}
-		a.lastIdleMs, a.Returns = idle, min(a.Returns+1, private.MinRegularReturns)
+		a.lastIdleMs, a.Returns = idle, min(a.Returns+1, kctlmsg.MinRegularReturns)
 	}
 	a.FirstMs, a.BackMs, a.LastMs = cmp.Or(a.FirstMs, nowMs), nowMs, nowMs
 }
@@ -84,16 +84,16 @@ func (a *activityTracker) noteSessionTimeout() {
 }
 
 // toStore returns the Activity for a record, or nothing while it is a single moment.
-func (a *activityTracker) toStore() private.Activity {
+func (a *activityTracker) toStore() kctlmsg.Activity {
 	if a.FirstMs == a.LastMs && a.DismissedMs == 0 {
-		return private.Activity{}
+		return kctlmsg.Activity{}
 	}
 	return a.Activity
 }
 
 // replay takes the Activity from a committed record.
 func (a *activityTracker) replay(r Record) {
-	var stored private.Activity
+	var stored kctlmsg.Activity
 	switch r := r.(type) {
 	case *OffsetRecord:
 		stored = r.Activity
@@ -110,7 +110,7 @@ func (a *activityTracker) replay(r Record) {
 			stored = activityOfAssignment(r.Value)
 		}
 	}
-	if stored != (private.Activity{}) {
+	if stored != (kctlmsg.Activity{}) {
 		a.Activity = stored
 	}
 }
@@ -119,11 +119,11 @@ func (a *activityTracker) replay(r Record) {
 func (g *Group) updateActivity(now Now) { g.activity.observe(now.Wall, g.MemberCount() > 0) }
 
 // Activity says how the group's consumers have come and gone.
-func (g *Group) Activity() private.Activity { return g.activity.Activity }
+func (g *Group) Activity() kctlmsg.Activity { return g.activity.Activity }
 
 // SetTypicalCommitDelay replaces the group's habit, which is stored with its next record. Only a measurement of the
 // logs can show it.
-func (g *Group) SetTypicalCommitDelay(h private.TypicalCommitDelay) { g.activity.Habit = h }
+func (g *Group) SetTypicalCommitDelay(h kctlmsg.TypicalCommitDelay) { g.activity.Habit = h }
 
 // changesOffset reports whether a commit changes the group's offset.
 func (g *Group) changesOffset(o CommitOffset) bool {
@@ -138,7 +138,7 @@ func (g *Group) LastUsedMs() int64 { return max(g.activity.LastMs, g.committed.l
 func (s *Step) EncodedActivity() codec.Writer {
 	g := s.runner.g
 	g.updateActivity(s.Now)
-	if a := g.activity.toStore(); a != (private.Activity{}) {
+	if a := g.activity.toStore(); a != (kctlmsg.Activity{}) {
 		return appendActivity(nil, a)
 	}
 	return nil
@@ -151,7 +151,7 @@ const activitySize = 8*8 + 3
 
 const flagJoined, flagOnceLong = 1, 2
 
-func appendActivity(w codec.Writer, a private.Activity) codec.Writer {
+func appendActivity(w codec.Writer, a kctlmsg.Activity) codec.Writer {
 	var flags int8
 	if a.Joined {
 		flags |= flagJoined
@@ -164,23 +164,23 @@ func appendActivity(w codec.Writer, a private.Activity) codec.Writer {
 	return w.Int8(a.Returns).Int64(a.BackMs).Int64(a.MovedMs).Int64(a.Habit.WaitMs).Int8(a.Habit.Rounds)
 }
 
-func decodeActivity(data []byte) private.Activity {
+func decodeActivity(data []byte) kctlmsg.Activity {
 	r := codec.ReadTag(data)
-	a := private.Activity{
+	a := kctlmsg.Activity{
 		FirstMs: r.Int64(), LastMs: r.Int64(), RanMs: r.Int64(), PauseMs: r.Int64(), DismissedMs: r.Int64(),
 	}
 	flags := r.Int8()
 	a.Joined, a.OnceLong = flags&flagJoined != 0, flags&flagOnceLong != 0
 	if len(r.Rest) > 0 {
 		a.Returns, a.BackMs, a.MovedMs = r.Int8(), r.Int64(), r.Int64()
-		a.Habit = private.TypicalCommitDelay{WaitMs: r.Int64(), Rounds: r.Int8()}
+		a.Habit = kctlmsg.TypicalCommitDelay{WaitMs: r.Int64(), Rounds: r.Int8()}
 	}
 	return a
 }
 
 // activityOfAssignment reads the record of an assignment epoch. Without an Activity, its time shows
 // a moment at which the group had a member.
-func activityOfAssignment(value []byte) (a private.Activity) {
+func activityOfAssignment(value []byte) (a kctlmsg.Activity) {
 	const tagTime = 0
 	v := codec.ReadValue(value)
 	v.Int32()
@@ -188,7 +188,7 @@ func activityOfAssignment(value []byte) (a private.Activity) {
 		switch tag {
 		case tagTime:
 			atMs := codec.ReadTag(data).Int64()
-			a = private.Activity{FirstMs: atMs, LastMs: atMs, Joined: true}
+			a = kctlmsg.Activity{FirstMs: atMs, LastMs: atMs, Joined: true}
 		case TagActivity:
 			a = decodeActivity(data)
 		}

@@ -18,7 +18,7 @@ import (
 // the leader has refused on the way. A leader that is new or silent has no such count. Then all up
 // to the log start is lost, if there was a refusal, or if the group has been without members since
 // its last commit.
-func (g *Group) lostRecordsAfter(o *CommitOffset, nowMs int64) (lost private.MissedRecords) {
+func (g *Group) lostRecordsAfter(o *CommitOffset, nowMs int64) (lost kctlmsg.MissedRecords) {
 	old, ok := g.Offset(o.Topic, o.Partition)
 	if !ok || o.Mirrored || !old.TopicID.IsZero() && old.TopicID != o.TopicID {
 		return lost

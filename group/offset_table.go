@@ -45,7 +45,7 @@ type offsetDetails struct {
 	origin     Origin
 	longLived  bool
 	committer  uint32
-	lost       private.MissedRecords
+	lost       kctlmsg.MissedRecords
 }
 
 func (t *topicOffsets) pack(o *Offset) packedOffset {

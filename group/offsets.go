@@ -27,7 +27,7 @@ type Offset struct {
 	// TopicID. Kafka has no such field.
 	Mirrored bool
 	// Lost is what the group has lost of the partition. It is stored only with a TopicID.
-	Lost private.MissedRecords
+	Lost kctlmsg.MissedRecords
 	// Origin is stored only with a TopicID.
 	Origin Origin
 	// LongLived says that the group is long-lived. It is stored only with a TopicID.

@@ -43,7 +43,7 @@ type OffsetRecord struct {
 	Topic     string
 	Partition int32
 	Offset    *Offset          // nil: a tombstone
-	Activity  private.Activity // of the group; it is stored only with a TopicID
+	Activity  kctlmsg.Activity // of the group; it is stored only with a TopicID
 }
 
 // MetadataRecord is the membership of a classic group (type 2).
@@ -60,7 +60,7 @@ type Metadata struct {
 	Leader       string // empty: null
 	StateTime    int64  // when the state began, milliseconds since 1970; -1: not known
 	Members      []MemberRecord
-	Activity     private.Activity // stored only without Members
+	Activity     kctlmsg.Activity // stored only without Members
 	Counts       PartitionCounts
 }
 
@@ -127,7 +127,7 @@ func AppendValue(dst []byte, r Record) []byte {
 
 // appendOffset picks the version by content: 1 with an expiry time, 4 with a topic id, otherwise 3. Version 1 has no leader
 // epoch, but clients that set an expiry send none.
-func appendOffset(dst []byte, o *Offset, a private.Activity) []byte {
+func appendOffset(dst []byte, o *Offset, a kctlmsg.Activity) []byte {
 	if o.ExpireTime >= 0 {
 		dst = appendInt16(dst, 1)
 		dst = appendInt64(dst, o.Offset)
@@ -158,11 +158,11 @@ func appendOffset(dst []byte, o *Offset, a private.Activity) []byte {
 		dst[tags]++
 		dst = append(dst, tagMirrored, 0)
 	}
-	if a != (private.Activity{}) {
+	if a != (kctlmsg.Activity{}) {
 		dst[tags]++
 		dst = appendActivity(append(dst, TagActivity, activitySize), a)
 	}
-	if o.Lost != (private.MissedRecords{}) {
+	if o.Lost != (kctlmsg.MissedRecords{}) {
 		dst[tags]++
 		dst = appendInt64(appendInt64(append(dst, tagLostRecords, 16), o.Lost.Records), o.Lost.LastMs)
 	}
@@ -197,7 +197,7 @@ func appendTaggedMetadata(dst []byte, m *Metadata) []byte {
 }
 
 func (m *Metadata) storesActivity() bool {
-	return len(m.Members) == 0 && m.Activity != (private.Activity{})
+	return len(m.Members) == 0 && m.Activity != (kctlmsg.Activity{})
 }
 
 // appendMetadata writes version 3, as Kafka 4.4 does, unless the record needs tagged fields.

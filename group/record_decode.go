@@ -50,7 +50,7 @@ func orNil(r Record, err error) (Record, error) {
 }
 
 // decodeOffset reads versions 0 to 4 of an offset.
-func decodeOffset(typ int16, value []byte, activity *private.Activity) (*Offset, error) {
+func decodeOffset(typ int16, value []byte, activity *kctlmsg.Activity) (*Offset, error) {
 	v := codec.Reader{Rest: value}
 	version := v.Int16()
 	if v.Err == nil && (version < 0 || version > 4) {
@@ -86,7 +86,7 @@ func decodeOffset(typ int16, value []byte, activity *private.Activity) (*Offset,
 			o.Committer = binary.BigEndian.Uint32(data)
 		case tag == tagLostRecords && !o.TopicID.IsZero():
 			fields := codec.ReadTag(data)
-			o.Lost = private.MissedRecords{Records: fields.Int64(), LastMs: fields.Int64()}
+			o.Lost = kctlmsg.MissedRecords{Records: fields.Int64(), LastMs: fields.Int64()}
 		}
 	})
 	if v.Err != nil {

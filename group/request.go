@@ -110,7 +110,7 @@ type CommitOffset struct {
 	Mirrored    bool  // see Offset
 	CommitTime  int64 // 0: now; a mirror sets it when it corrects an offset
 	Metadata    string
-	// The coordinator sets these if the commit may pass deleted records; see private.LagResult.
+	// The coordinator sets these if the commit may pass deleted records; see kctlmsg.LagResult.
 	LogStart, OutOfRangeBelow, Skipped int64
 }
 

@@ -132,8 +132,8 @@ func (r *corruptionCluster) checkReadable() {
 	}
 }
 
-func (r *corruptionCluster) reportedLogs(broker int32) []private.LogProblem {
-	a, err := private.DescribeLogs.Call(r.Context(), r.client.Broker(int(broker)), private.Empty{})
+func (r *corruptionCluster) reportedLogs(broker int32) []kctlmsg.LogProblem {
+	a, err := kctlmsg.DescribeLogs.Call(r.Context(), r.client.Broker(int(broker)), kctlmsg.Empty{})
 	if err != nil {
 		r.Fatal(err)
 	}
@@ -205,7 +205,7 @@ func TestScrubberReportsAFollowerThatDiffersFromItsLeader(t *testing.T) {
 		binary.BigEndian.PutUint32(p[17:], crc32.Checksum(p[21:size], crc32.MakeTable(crc32.Castagnoli)))
 	})
 	r.until("the difference is reported", func() bool { return len(r.reportedLogs(follower)) > 0 })
-	if got := r.reportedLogs(follower)[0]; got.Kind != private.LogDiffers || got.Topic != "t" || got.From != 0 || got.To <= 0 || got.Reason == "" {
+	if got := r.reportedLogs(follower)[0]; got.Kind != kctlmsg.LogDiffers || got.Topic != "t" || got.From != 0 || got.To <= 0 || got.Reason == "" {
 		t.Errorf("%+v", got)
 	}
 	if n := r.metric(follower, "karst_partitions_differing"); n != 1 {

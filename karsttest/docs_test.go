@@ -115,16 +115,16 @@ func runningCluster(t *testing.T) (registries []*prometheus.Registry) {
 // after a mirror's cut-over and so on. A cluster would take long to reach all those states.
 func rareStates(t *testing.T) *prometheus.Registry {
 	r := prometheus.NewRegistry()
-	r.MustRegister(archivemetrics.Collector(func() private.ArchiveStatus {
-		return private.ArchiveStatus{
+	r.MustRegister(archivemetrics.Collector(func() kctlmsg.ArchiveStatus {
+		return kctlmsg.ArchiveStatus{
 			Store:   "s3://bucket",
-			Topics:  []private.ArchivedTopic{{Name: "t", LedPartitions: 1}},
-			Backups: &private.BackupStatus{CheckedMs: 1, Enabled: true},
-			Restore: &private.RestoreStatus{State: private.RestoreRunning},
+			Topics:  []kctlmsg.ArchivedTopic{{Name: "t", LedPartitions: 1}},
+			Backups: &kctlmsg.BackupStatus{CheckedMs: 1, Enabled: true},
+			Restore: &kctlmsg.RestoreStatus{State: kctlmsg.RestoreRunning},
 		}
-	}), mirrormetrics.Collector(func(context.Context) []private.Mirror {
-		return []private.Mirror{{Name: "m", State: private.StateMirroring, Topics: []private.MirrorTopic{
-			{Name: "copying", State: private.StateMirroring}, {Name: "moved", State: private.StateStopped},
+	}), mirrormetrics.Collector(func(context.Context) []kctlmsg.Mirror {
+		return []kctlmsg.Mirror{{Name: "m", State: kctlmsg.StateMirroring, Topics: []kctlmsg.MirrorTopic{
+			{Name: "copying", State: kctlmsg.StateMirroring}, {Name: "moved", State: kctlmsg.StateStopped},
 		}}}
 	}))
 	pair := certstest.NewCA("ca").Issue("broker")

@@ -216,7 +216,7 @@ func newPrefixFilter(values map[string]string, include, exclude string) (f prefi
 
 // literalPrefix returns a text with which every match of a pattern begins.
 func literalPrefix(p string) string {
-	compiled, err := pattern.CompileBounded(p)
+	compiled, err := lazyregexp.CompileBounded(p)
 	if err != nil {
 		return ""
 	}
@@ -233,7 +233,7 @@ func (f prefixFilter) selectsAll(prefix string) bool {
 // WideACLs returns the ACLs that a mirror has made although they reach more than its topics and
 // groups. An earlier release has copied them, or the filters or the local topics have changed
 // since. Allow rules come first, so that deleting the ACLs in this order opens nothing.
-func WideACLs(im *metadata.Image, m *metadata.Mirror) (acls []private.MirrorACL) {
+func WideACLs(im *metadata.Image, m *metadata.Mirror) (acls []kctlmsg.MirrorACL) {
 	if len(m.Managed) == 0 || !NarrowsAccess(m.Settings) {
 		return nil
 	}
@@ -245,7 +245,7 @@ func WideACLs(im *metadata.Image, m *metadata.Mirror) (acls []private.MirrorACL)
 	})
 	slices.SortStableFunc(wide, func(a, b acl.Binding) int { return cmp.Compare(b.Permission, a.Permission) })
 	for _, b := range wide {
-		acls = append(acls, private.MirrorACL{
+		acls = append(acls, kctlmsg.MirrorACL{
 			Permission: b.Permission.String(), Principal: b.Principal, Host: b.Host, Operation: b.Operation.String(),
 			Type: b.Type.String(), Name: b.Name, Prefixed: b.Pattern == acl.Prefixed, Text: b.String(),
 		})
@@ -254,7 +254,7 @@ func WideACLs(im *metadata.Image, m *metadata.Mirror) (acls []private.MirrorACL)
 }
 
 // remainingAccess returns the notes with which the deletion of a mirror says which rules stay.
-func (t Target) remainingAccess() (notes []private.MirrorNote) {
+func (t Target) remainingAccess() (notes []kctlmsg.MirrorNote) {
 	acls, quotas := 0, 0
 	for _, r := range t.Mirror.Managed {
 		switch {
@@ -266,13 +266,13 @@ func (t Target) remainingAccess() (notes []private.MirrorNote) {
 		}
 	}
 	if acls+quotas > 0 {
-		notes = append(notes, private.MirrorNote{Text: fmt.Sprintf(
+		notes = append(notes, kctlmsg.MirrorNote{Text: fmt.Sprintf(
 			"%s and %s copied from the source remain in effect; list them with `kctl acl list` and `kctl quota list`",
 			humanize.Count(acls, "ACL"), humanize.Count(quotas, "quota"))})
 	}
 	for _, b := range WideACLs(t.Image, t.Mirror) {
 		text := fmt.Sprintf("ACL %.200q remains in effect, and covers more than the mirror's topics and groups", b.Text)
-		notes = append(notes, private.MirrorNote{Text: text})
+		notes = append(notes, kctlmsg.MirrorNote{Text: text})
 	}
 	return notes
 }

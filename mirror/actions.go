@@ -35,7 +35,7 @@ type Target struct {
 // Action is the result of deciding a request: the change to propose, and the answer for the user.
 type Action struct {
 	Change   metadata.AlterMirror
-	Response private.ChangeMirrorResponse
+	Response kctlmsg.ChangeMirrorResponse
 	// ToReplace lists the local topics that a recovery must delete, because the source has another
 	// topic of that name now. Deleting a topic cannot be part of Change.
 	ToReplace []*metadata.Topic
@@ -106,7 +106,7 @@ func TopicNames(topics []*metadata.MirrorTopic) []string {
 // freeze.
 func (t Target) setState(topics []*metadata.MirrorTopic, state metadata.MirrorState) Action {
 	c := EditTopics(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) { resetTopicState(mt, state) })
-	return Action{Change: c, Response: private.ChangeMirrorResponse{Topics: TopicNames(topics)}}
+	return Action{Change: c, Response: kctlmsg.ChangeMirrorResponse{Topics: TopicNames(topics)}}
 }
 
 func resetTopicState(mt *metadata.MirrorTopic, state metadata.MirrorState) {
@@ -115,7 +115,7 @@ func resetTopicState(mt *metadata.MirrorTopic, state metadata.MirrorState) {
 }
 
 func (a *Action) note(topic, format string, args ...any) {
-	a.Response.Notes = append(a.Response.Notes, private.MirrorNote{Topic: topic, Text: fmt.Sprintf(format, args...)})
+	a.Response.Notes = append(a.Response.Notes, kctlmsg.MirrorNote{Topic: topic, Text: fmt.Sprintf(format, args...)})
 }
 
 func (t Target) rejectDuringCutover() error {
@@ -175,7 +175,7 @@ func (t Target) Alter(values map[string]string) (Action, error) {
 	changed := t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
 		return !mt.State.Ended() && t.settings.Selects(mt.Name) != after.Selects(mt.Name)
 	})
-	a := Action{Response: private.ChangeMirrorResponse{Topics: TopicNames(changed)}}
+	a := Action{Response: kctlmsg.ChangeMirrorResponse{Topics: TopicNames(changed)}}
 	a.Change = EditTopics(t.Image, t.Mirror, changed, func(mt *metadata.MirrorTopic) {
 		mt.State = t.Mirror.State
 		if !after.Selects(mt.Name) {
@@ -226,7 +226,7 @@ func (t Target) StartCutover(deadline time.Time, freeze bool, deletions metadata
 	if len(t.Topics) == 0 {
 		return Action{}, rejected("mirror %s has no topics", t.Mirror.Name)
 	}
-	a := Action{Response: private.ChangeMirrorResponse{
+	a := Action{Response: kctlmsg.ChangeMirrorResponse{
 		Topics: TopicNames(slices.Concat(topics, t.topicsInState(metadata.MirrorStopped))),
 	}}
 	slices.Sort(a.Response.Topics)
@@ -317,7 +317,7 @@ func (t Target) Delete(lifted ...string) (Action, error) {
 		return Action{}, badRequest("a mirror can only be deleted as a whole, not per topic")
 	}
 	kept := t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return !t.isDeletedLocally(mt) })
-	a := Action{Change: t.Mirror.Alter(), Response: private.ChangeMirrorResponse{Topics: TopicNames(kept)}}
+	a := Action{Change: t.Mirror.Alter(), Response: kctlmsg.ChangeMirrorResponse{Topics: TopicNames(kept)}}
 	var reopen []metadata.IngestChange
 	for _, mt := range t.Topics {
 		switch {

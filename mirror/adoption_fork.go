@@ -56,7 +56,7 @@ func (d *differ) forks(s *SourceTopic, t *metadata.Topic) []metadata.DivergenceP
 		}
 	}
 	if unknown {
-		d.Skipped = append(d.Skipped, private.MirrorNote{Kind: private.NoteWarning, Topic: t.Name, Text: fmt.Sprintf(
+		d.Skipped = append(d.Skipped, kctlmsg.MirrorNote{Kind: kctlmsg.NoteWarning, Topic: t.Name, Text: fmt.Sprintf(
 			"topic %s keeps records below the source's log start offset, and they may never have reached the "+
 				"source: the source does not report where it stopped mirroring from this cluster. To remove those "+
 				"records, delete the topic from this cluster", t.Name)})

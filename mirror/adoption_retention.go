@@ -16,8 +16,8 @@ import (
 
 // CheckAdoptedRetention names the adopted topics that keep fewer records than the source. The error says that
 // the user's choice does not cover that.
-func (t Target) CheckAdoptedRetention(choice private.DeletionsChoice, progress ProgressMap,
-) (notes []private.MirrorNote, _ error) {
+func (t Target) CheckAdoptedRetention(choice kctlmsg.DeletionsChoice, progress ProgressMap,
+) (notes []kctlmsg.MirrorNote, _ error) {
 	var unconfirmed []string
 	for _, mt := range t.topicsNotEnded() {
 		if t.isDeletedLocally(mt) {
@@ -44,12 +44,12 @@ func (t Target) CheckAdoptedRetention(choice private.DeletionsChoice, progress P
 				"must be copied again before the cutover: save any records that exist only in this cluster, then "+
 				"run `kctl topic delete %[1]s` against this cluster",
 				humanize.ShellQuote(mt.Name), humanize.ShellQuote(t.Mirror.Name))
-			loses = choice != private.DeleteNothing // no setting ends this doubt, and one choice excludes the other
+			loses = choice != kctlmsg.DeleteNothing // no setting ends this doubt, and one choice excludes the other
 		default:
 			continue
 		}
-		notes = append(notes, private.MirrorNote{Topic: mt.Name, Text: text})
-		if loses && choice != private.DeleteAll {
+		notes = append(notes, kctlmsg.MirrorNote{Topic: mt.Name, Text: text})
+		if loses && choice != kctlmsg.DeleteAll {
 			unconfirmed = append(unconfirmed, text)
 		}
 	}

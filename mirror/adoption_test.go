@@ -59,10 +59,10 @@ func TestOnlyTopicsThatTheSourceOnceMirroredAreAdopted(t *testing.T) {
 	for _, name := range []string{"deleted", "foreign", "never", "replaced", "translated"} {
 		c.createLocalTopic(name, nil)
 	}
-	origin := func(name string, id uuid.UUID, deleted bool) private.OriginTopic {
-		return private.OriginTopic{Name: name, ID: id.String(), SourceID: uuid.UUID{name[0]}.String(), Deleted: deleted}
+	origin := func(name string, id uuid.UUID, deleted bool) kctlmsg.OriginTopic {
+		return kctlmsg.OriginTopic{Name: name, ID: id.String(), SourceID: uuid.UUID{name[0]}.String(), Deleted: deleted}
 	}
-	c.origins = Origins{Known: true, Topics: []private.OriginTopic{
+	c.origins = Origins{Known: true, Topics: []kctlmsg.OriginTopic{
 		origin("deleted", uuid.UUID{'d'}, true), origin("replaced", uuid.UUID{'r'}, true),
 		origin("translated", c.source[2].ID, false),
 	}}
@@ -106,17 +106,17 @@ func TestUnexpiredDistinguishesTrimFromRetention(t *testing.T) {
 func TestCutoverEmptiesPartitionOnlyWithConfirmation(t *testing.T) {
 	c := newFakeCluster(t, sourceTopic("a", 1), sourceTopic("b-repartition", 1))
 	c.poll()
-	check := func(choice private.DeletionsChoice, topic string, start int64) error {
+	check := func(choice kctlmsg.DeletionsChoice, topic string, start int64) error {
 		p := Progress{End: 9, SourceEnd: 9, PendingStart: start, Unexpired: start}
 		_, err := c.target().CheckDeletions(choice, c.target().Deletions(ProgressMap{{topic, 0}: p}, nil))
 		return err
 	}
-	if check(private.DeleteUnlessEmpty, "a", 9) == nil || check(private.DeleteAfterAsking, "a", 8) == nil ||
+	if check(kctlmsg.DeleteUnlessEmpty, "a", 9) == nil || check(kctlmsg.DeleteAfterAsking, "a", 8) == nil ||
 		check("some", "a", 0) == nil {
 		t.Error("records go without consent")
 	}
-	err := errors.Join(check(private.DeleteUnlessEmpty, "a", 8), check(private.DeleteUnlessEmpty, "b-repartition", 9),
-		check(private.DeleteAll, "a", 9), check(private.DeleteNothing, "a", 9), check(private.DeleteAfterAsking, "a", 0))
+	err := errors.Join(check(kctlmsg.DeleteUnlessEmpty, "a", 8), check(kctlmsg.DeleteUnlessEmpty, "b-repartition", 9),
+		check(kctlmsg.DeleteAll, "a", 9), check(kctlmsg.DeleteNothing, "a", 9), check(kctlmsg.DeleteAfterAsking, "a", 0))
 	if err != nil {
 		t.Error(err)
 	}

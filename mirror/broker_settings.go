@@ -38,14 +38,14 @@ func (w weakerTopics) add(s *SourceTopic, names Filter, local config.Layers) {
 	}
 }
 
-func (w weakerTopics) notes() (notes []private.MirrorNote) {
+func (w weakerTopics) notes() (notes []kctlmsg.MirrorNote) {
 	for _, text := range slices.Sorted(maps.Keys(w)) {
 		first, have := w[text][0], " has "
 		if more := len(w[text]) - 1; more > 0 {
 			have = fmt.Sprintf(" and %d more have ", more)
 		}
 		notes = append(notes,
-			private.MirrorNote{Kind: private.NoteWarning, Topic: first, Text: "topic " + first + have + text})
+			kctlmsg.MirrorNote{Kind: kctlmsg.NoteWarning, Topic: first, Text: "topic " + first + have + text})
 	}
 	return notes
 }
@@ -56,10 +56,10 @@ func weakerText(name, here, there, harm string) string {
 
 // RiskyBrokerSettings returns a warning for each setting of this cluster's brokers that can lose
 // something which the source's value keeps.
-func RiskyBrokerSettings(source map[string]SourceSetting, local config.Layers) (notes []private.MirrorNote) {
+func RiskyBrokerSettings(source map[string]SourceSetting, local config.Layers) (notes []kctlmsg.MirrorNote) {
 	warn := func(name, here, there, harm string) {
 		text := "the brokers have " + weakerText(name, here, there, harm)
-		notes = append(notes, private.MirrorNote{Kind: private.NoteWarning, Text: text})
+		notes = append(notes, kctlmsg.MirrorNote{Kind: kctlmsg.NoteWarning, Text: text})
 	}
 	for _, o := range config.Options(config.ScopeBroker) {
 		here, _ := local.BrokerValue(o.Name)

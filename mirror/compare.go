@@ -20,7 +20,7 @@ import (
 
 // Compare returns the findings about the parts of the source that q has. It ignores p.Source.
 // superUsers is AccessScope.SuperUsers.
-func (p Poll) Compare(q private.CompareRequest, superUsers []string) (found []private.MirrorFinding) {
+func (p Poll) Compare(q kctlmsg.CompareRequest, superUsers []string) (found []kctlmsg.MirrorFinding) {
 	for _, t := range q.Topics {
 		for _, f := range p.compareSettings(t) {
 			f.Topic = t.Name
@@ -36,16 +36,16 @@ func (p Poll) Compare(q private.CompareRequest, superUsers []string) (found []pr
 	return found
 }
 
-func (p Poll) compareSettings(t private.SourceSettings) (found []private.MirrorFinding) {
+func (p Poll) compareSettings(t kctlmsg.SourceSettings) (found []kctlmsg.MirrorFinding) {
 	mt, known := p.Mirror.Topic(t.Name)
 	topic, exists := p.View.Image.Topic(t.Name)
 	if !known || !exists || topic.ID != mt.ID {
-		return []private.MirrorFinding{private.FindingIncomplete.Finding("not compared: the topic is not mirrored")}
+		return []kctlmsg.MirrorFinding{kctlmsg.FindingIncomplete.Finding("not compared: the topic is not mirrored")}
 	}
 	source := withTimestampLimits(t.Settings)
 	plan, local := p.planSettings(source, mt, nil), p.topicLayers(t.Name)
 	for _, reason := range plan.skipped {
-		found = append(found, private.FindingIntended.Finding("topic %s: %s", t.Name, reason))
+		found = append(found, kctlmsg.FindingIntended.Finding("topic %s: %s", t.Name, reason))
 	}
 	for _, name := range slices.Sorted(maps.Keys(source)) {
 		s := source[name]
@@ -59,26 +59,26 @@ func (p Poll) compareSettings(t private.SourceSettings) (found []private.MirrorF
 		unequal := fmt.Sprintf("%s is %s on the source and %s in this cluster", name, s.Value, cmp.Or(have.Value, "not set"))
 		switch {
 		case mt.State.Ended() && (isDue || isPending):
-			found = append(found, private.FindingChanged.Finding("%s", unequal))
+			found = append(found, kctlmsg.FindingChanged.Finding("%s", unequal))
 		case isDue:
-			found = append(found, private.FindingDiffers.Finding("%s", unequal))
+			found = append(found, kctlmsg.FindingDiffers.Finding("%s", unequal))
 		case isPending:
-			found = append(found, private.FindingIntended.Finding(
+			found = append(found, kctlmsg.FindingIntended.Finding(
 				"%s; the mirror applies the change after karst.mirror.delete.delay.ms", unequal))
 		case harm != "":
-			found = append(found, private.FindingIntended.Finding("%s, so %s", unequal, harm))
+			found = append(found, kctlmsg.FindingIntended.Finding("%s, so %s", unequal, harm))
 		case s.Explicit || carry.WithDefault() || carry.Mirrored() && have.Source == config.SourceTopic:
-			found = append(found, private.FindingIntended.Finding("%s, and the mirror does not change it", unequal))
+			found = append(found, kctlmsg.FindingIntended.Finding("%s, and the mirror does not change it", unequal))
 		}
 	}
 	return found
 }
 
-func (p Poll) compareGroupSettings(g private.SourceGroupSettings) (found []private.MirrorFinding) {
+func (p Poll) compareGroupSettings(g kctlmsg.SourceGroupSettings) (found []kctlmsg.MirrorFinding) {
 	change, skipped := GroupSettings{Group: g.Name, Values: Present(g.Values), UsedHere: g.UsedHere}.Change(p.View)
 	kind := p.unappliedKind()
 	if !g.Follows {
-		kind = private.FindingIntended
+		kind = kctlmsg.FindingIntended
 	}
 	local := p.View.Image.Configs(metadata.Resource{Type: metadata.ResourceGroup, Name: g.Name})
 	for _, name := range slices.Sorted(slices.Values(slices.AppendSeq(change.Delete, maps.Keys(change.Set)))) {
@@ -88,23 +88,23 @@ func (p Poll) compareGroupSettings(g private.SourceGroupSettings) (found []priva
 		}
 	}
 	for _, reason := range skipped {
-		found = append(found, private.FindingIntended.Finding("group %.200q %s", g.Name, reason))
+		found = append(found, kctlmsg.FindingIntended.Finding("group %.200q %s", g.Name, reason))
 	}
 	return found
 }
 
 // unappliedKind returns the kind of finding about a change that the whole mirror has not made.
-func (p Poll) unappliedKind() private.FindingKind {
+func (p Poll) unappliedKind() kctlmsg.FindingKind {
 	if p.Mirror.State.Ended() {
-		return private.FindingChanged
+		return kctlmsg.FindingChanged
 	}
-	return private.FindingDiffers
+	return kctlmsg.FindingDiffers
 }
 
-func (p Poll) compareAccess(q private.CompareRequest, superUsers []string) (found []private.MirrorFinding) {
+func (p Poll) compareAccess(q kctlmsg.CompareRequest, superUsers []string) (found []kctlmsg.MirrorFinding) {
 	var source SourceAccess
 	var atSource, managed ruleSet
-	for _, r := range DecodeOrigins(private.Origins{Rules: q.Rules}).Rules {
+	for _, r := range DecodeOrigins(kctlmsg.Origins{Rules: q.Rules}).Rules {
 		atSource.add(r.SecurityRecord)
 	}
 	if q.ACLsKnown {
@@ -130,29 +130,29 @@ func (p Poll) compareAccess(q private.CompareRequest, superUsers []string) (foun
 	}
 	for _, r := range plan.Managed {
 		if atSource.has[r] && !managed.has[r] && !hasRule(here, r) { // it was revoked after its topic's cut-over
-			found = append(found, private.FindingChanged.Finding("%s exists on the source, but not in this cluster",
+			found = append(found, kctlmsg.FindingChanged.Finding("%s exists on the source, but not in this cluster",
 				ruleWithValue(r)))
 		}
 		managed.add(r)
 	}
 	for _, text := range plan.Skipped {
-		found = append(found, private.FindingIntended.Finding("%s", text))
+		found = append(found, kctlmsg.FindingIntended.Finding("%s", text))
 	}
 	for _, r := range localRules(here, q) {
 		if !scope.Adopted && !atSource.has[r] && !managed.has[r] { // after an adoption, the plan names these
-			found = append(found, private.FindingIntended.Finding("%s exists only in this cluster", ruleWithValue(r)))
+			found = append(found, kctlmsg.FindingIntended.Finding("%s exists only in this cluster", ruleWithValue(r)))
 		}
 	}
 	return found
 }
 
-// EncodeRule returns an ACL or a quota as private.CompareRequest carries it.
-func EncodeRule(r metadata.SecurityRecord) private.OriginRule {
+// EncodeRule returns an ACL or a quota as kctlmsg.CompareRequest carries it.
+func EncodeRule(r metadata.SecurityRecord) kctlmsg.OriginRule {
 	return OriginRule{SecurityRecord: r}.Encode()
 }
 
 // localRules returns this cluster's rules of the kinds that q compares.
-func localRules(here *metadata.Security, q private.CompareRequest) (rules []metadata.SecurityRecord) {
+func localRules(here *metadata.Security, q kctlmsg.CompareRequest) (rules []metadata.SecurityRecord) {
 	if q.ACLsKnown {
 		for b := range here.ACLs.All() {
 			rules = append(rules, metadata.ACL(b))

@@ -12,14 +12,14 @@ import (
 // text".
 func (c *fakeCluster) wantComparison(want ...string) {
 	c.t.Helper()
-	source := private.SourceSettings{Name: c.source[0].Name, Settings: map[string]private.SourceSetting{}}
+	source := kctlmsg.SourceSettings{Name: c.source[0].Name, Settings: map[string]kctlmsg.SourceSetting{}}
 	for name, s := range c.source[0].Settings {
-		source.Settings[name] = private.SourceSetting(s)
+		source.Settings[name] = kctlmsg.SourceSetting(s)
 	}
 	t := c.target()
 	found := Poll{
 		View: controller.View{Image: c.im, Self: 1}, Mirror: t.Mirror, Settings: t.settings, Now: c.now, Delay: testDelay,
-	}.Compare(private.CompareRequest{Topics: []private.SourceSettings{source}}, nil)
+	}.Compare(kctlmsg.CompareRequest{Topics: []kctlmsg.SourceSettings{source}}, nil)
 	if len(found) != len(want) {
 		c.t.Fatalf("%+v, want %q", found, want)
 	}

@@ -89,7 +89,7 @@ type CutoverInput struct {
 
 // Readiness says whether a cut-over may go on.
 type Readiness struct {
-	Waiting []private.MirrorNote // empty if the source has stopped growing and the copy is complete
+	Waiting []kctlmsg.MirrorNote // empty if the source has stopped growing and the copy is complete
 	// TrimPending says that some partition still has records below the source's log start, whose
 	// deletion is waiting for the delete delay.
 	TrimPending bool
@@ -119,7 +119,7 @@ func (s *CutoverChecker) Check(t Target, observed CutoverInput) (v Readiness) {
 			v.TrimPending = v.TrimPending || p.PendingStart > p.Start && mt.Deletions != metadata.DeleteNothing
 		}
 		if reason != "" {
-			v.Waiting = append(v.Waiting, private.MirrorNote{Topic: mt.Name, Text: reason})
+			v.Waiting = append(v.Waiting, kctlmsg.MirrorNote{Topic: mt.Name, Text: reason})
 		}
 	}
 	v.Waiting = append(v.Waiting, t.OutdatedNotes(observed.Source, observed.Ends)...)

@@ -99,7 +99,7 @@ func TestCutoverAppliesPendingSettingsAndFailoverDoesNot(t *testing.T) {
 		if !p.Ingest.Ending() || m.State != metadata.MirrorStopped || cutover && p.LeaderEpoch < 700+metadata.EpochGap {
 			t.Errorf("cut-over %v: %+v, %+v", cutover, p, m)
 		}
-		if state := Status(c.im, m, BrokerReports{}, StatusOptions{}).State; state != private.StateStopping {
+		if state := Status(c.im, m, BrokerReports{}, StatusOptions{}).State; state != kctlmsg.StateStopping {
 			t.Errorf("%s before the partitions are open", state)
 		}
 	}
@@ -235,7 +235,7 @@ func TestMirrorLagIsUnknownIfAnyPartitionLagIsUnknown(t *testing.T) {
 		t.Errorf("%+v", s.MirrorLag)
 	}
 	g.Progress[TopicPartition{"a", 1}] = Progress{Known: true, HighWatermark: 1, LagRecords: 10, Lag: time.Second}
-	want := private.MirrorLag{LagRecords: 40, LagMs: 1000, Records: 5, RecordsPerSecond: 10, LeftMs: 4000}
+	want := kctlmsg.MirrorLag{LagRecords: 40, LagMs: 1000, Records: 5, RecordsPerSecond: 10, LeftMs: 4000}
 	if s := Status(c.im, c.target().Mirror, g, StatusOptions{}); s.MirrorLag != want {
 		t.Errorf("%+v", s.MirrorLag)
 	}

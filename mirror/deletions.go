@@ -21,7 +21,7 @@ func IsRepartitionTopic(name string) bool { return strings.HasSuffix(name, "-rep
 
 // Deletions lists what a cut-over of the target would delete beyond the topics' retention. polled
 // has the entries that a poll of the source would change now; their pending settings are newer.
-func (t Target) Deletions(progress ProgressMap, polled []metadata.MirrorTopic) (all []private.MirrorDeletion) {
+func (t Target) Deletions(progress ProgressMap, polled []metadata.MirrorTopic) (all []kctlmsg.MirrorDeletion) {
 	newer := map[string][]metadata.PendingSetting{}
 	for _, mt := range polled {
 		newer[mt.Name] = mt.Pending
@@ -37,11 +37,11 @@ func (t Target) Deletions(progress ProgressMap, polled []metadata.MirrorTopic) (
 		}
 		for _, p := range pending {
 			value := config.ParseStored(p.Value).Value
-			all = append(all, private.MirrorDeletion{Topic: mt.Name, Setting: p.Name, Value: value, Partition: -1})
+			all = append(all, kctlmsg.MirrorDeletion{Topic: mt.Name, Setting: p.Name, Value: value, Partition: -1})
 		}
 		for i := range local.Partitions {
 			if p := progress[TopicPartition{mt.Name, int32(i)}]; p.Unexpired > 0 {
-				all = append(all, private.MirrorDeletion{
+				all = append(all, kctlmsg.MirrorDeletion{
 					Topic: mt.Name, Partition: int32(i), From: p.Start, To: p.PendingStart, Empties: p.emptiesLog(),
 				})
 			}
@@ -57,7 +57,7 @@ func (p Progress) hasSeenStart(start int64) bool {
 
 // LogStartNotes names the partitions whose log starts differ from the source's on purpose, and stay so
 // after a cut-over.
-func (t Target) LogStartNotes(progress ProgressMap) (notes []private.MirrorNote) {
+func (t Target) LogStartNotes(progress ProgressMap) (notes []kctlmsg.MirrorNote) {
 	for _, mt := range t.topicsNotEnded() {
 		local, exists := t.Image.TopicByID(mt.ID)
 		for i := 0; exists && i < len(local.Partitions); i++ {
@@ -73,7 +73,7 @@ func (t Target) LogStartNotes(progress ProgressMap) (notes []private.MirrorNote)
 					p.SourceStart, p.Start)
 			}
 			if text != "" {
-				notes = append(notes, private.MirrorNote{Topic: mt.Name, Text: fmt.Sprintf("%s-%d %s", mt.Name, i, text)})
+				notes = append(notes, kctlmsg.MirrorNote{Topic: mt.Name, Text: fmt.Sprintf("%s-%d %s", mt.Name, i, text)})
 			}
 		}
 	}

@@ -80,10 +80,10 @@ func TestOlderSourceRecordsAreFetchedOnlyByRecovery(t *testing.T) {
 		t.Errorf("the obstacle is %+v", o)
 	}
 	losses := c.do(c.target().Recover(Recovery{Source: c.source, Progress: progress})).Losses
-	if len(losses) != 1 || !losses[0].FromScratch || !IsLossless(private.MirrorLoss{Cause: losses[0].Cause}) {
+	if len(losses) != 1 || !losses[0].FromScratch || !IsLossless(kctlmsg.MirrorLoss{Cause: losses[0].Cause}) {
 		t.Fatalf("recover: %+v", losses)
 	}
-	if !IsLossless(private.MirrorLoss{Reason: losses[0].Reason}) {
+	if !IsLossless(kctlmsg.MirrorLoss{Reason: losses[0].Reason}) {
 		t.Errorf("the previous release does not recognize %q", losses[0].Reason)
 	}
 }

@@ -18,7 +18,7 @@ import (
 
 // FailbackStep returns the command for one step of `kctl mirror back`. The command is empty if the step was
 // already taken, or if the request replaces another mark than the stored one.
-func (t Target) FailbackStep(q private.FailbackRequest, now time.Time) (metadata.AlterMirror, error) {
+func (t Target) FailbackStep(q kctlmsg.FailbackRequest, now time.Time) (metadata.AlterMirror, error) {
 	cmd := t.Mirror.Alter()
 	var changes []metadata.IngestChange
 	for _, name := range q.Topics {
@@ -64,23 +64,23 @@ func topicToSendBack(im *metadata.Image, m *metadata.Mirror, name string,
 }
 
 // applyFailbackStep returns the mirror's entry for a topic after one step of `kctl mirror back`.
-func applyFailbackStep(t metadata.MirrorTopic, local *metadata.Topic, q private.FailbackRequest,
+func applyFailbackStep(t metadata.MirrorTopic, local *metadata.Topic, q kctlmsg.FailbackRequest,
 ) (_ metadata.MirrorTopic, changed bool, _ error) {
 	before := t
 	switch {
-	case q.Step == private.FailbackRead:
-	case q.Step == private.FailbackBegin:
+	case q.Step == kctlmsg.FailbackRead:
+	case q.Step == kctlmsg.FailbackBegin:
 		t.State = max(t.State, metadata.MirrorRollingBack)
-	case q.Step == private.FailbackCancel:
+	case q.Step == kctlmsg.FailbackCancel:
 		t.State = metadata.MirrorStopped
-	case q.Step == private.FailbackSaveCheckpoint && q.Prev == q.Next: // the request only reads the stored mark
+	case q.Step == kctlmsg.FailbackSaveCheckpoint && q.Prev == q.Next: // the request only reads the stored mark
 	case t.State == metadata.MirrorStopped:
 		return t, false, rejected("topic %s is writable, because the failback was cancelled or has not started", t.Name)
-	case q.Step == private.FailbackUnfreeze:
+	case q.Step == kctlmsg.FailbackUnfreeze:
 		t.Frozen, t.UnfreezeTo = false, ""
-	case q.Step == private.FailbackDone:
+	case q.Step == kctlmsg.FailbackDone:
 		t.State = metadata.MirrorRolledBack
-	case q.Step != private.FailbackSaveCheckpoint:
+	case q.Step != kctlmsg.FailbackSaveCheckpoint:
 		return t, false, badRequest("unknown `kctl mirror back` step %q", q.Step)
 	case len(q.Topics) != 1 || q.Next.Partition < 0 || int(q.Next.Partition) >= len(local.Partitions):
 		return t, false, badRequest("a request to save failback progress must specify one topic and an existing partition")
@@ -110,17 +110,17 @@ func failbackIngestChange(m *metadata.Mirror, t metadata.MirrorTopic) metadata.I
 
 // FailbackState returns the response to a step of `kctl mirror back`. For each requested partition it
 // has the leader epoch, and the batch that is being sent back to the source.
-func (t Target) FailbackState(q private.FailbackRequest) (state private.FailbackState, err error) {
+func (t Target) FailbackState(q kctlmsg.FailbackRequest) (state kctlmsg.FailbackState, err error) {
 	for _, name := range q.Topics {
 		stored, local, err := topicToSendBack(t.Image, t.Mirror, name)
 		if err != nil {
-			return private.FailbackState{}, err
+			return kctlmsg.FailbackState{}, err
 		}
-		var topic private.FailbackTopic
+		var topic kctlmsg.FailbackTopic
 		for i, p := range local.Partitions {
-			if q.Step != private.FailbackSaveCheckpoint || int32(i) == q.Next.Partition {
+			if q.Step != kctlmsg.FailbackSaveCheckpoint || int32(i) == q.Next.Partition {
 				topic.Partitions = append(topic.Partitions,
-					private.FailbackPartition{LeaderEpoch: int32(p.LeaderEpoch), Checkpoint: failbackMarkOf(stored, int32(i))})
+					kctlmsg.FailbackPartition{LeaderEpoch: int32(p.LeaderEpoch), Checkpoint: failbackMarkOf(stored, int32(i))})
 			}
 		}
 		state.Topics = append(state.Topics, topic)
@@ -136,11 +136,11 @@ func sentBackEnd(t *metadata.MirrorTopic, partition int32) int64 {
 	return m.Source + m.To - m.From
 }
 
-func failbackMarkOf(t *metadata.MirrorTopic, partition int32) private.FailbackCheckpoint {
+func failbackMarkOf(t *metadata.MirrorTopic, partition int32) kctlmsg.FailbackCheckpoint {
 	if at, found := findFailbackMark(t, partition); found {
-		return private.FailbackCheckpoint(t.FailbackMarks[at])
+		return kctlmsg.FailbackCheckpoint(t.FailbackMarks[at])
 	}
-	return private.FailbackCheckpoint{Partition: partition}
+	return kctlmsg.FailbackCheckpoint{Partition: partition}
 }
 
 func findFailbackMark(t *metadata.MirrorTopic, partition int32) (int, bool) {

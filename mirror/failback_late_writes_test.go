@@ -11,14 +11,14 @@ import (
 func TestLateWritesAreWatchedAgainAfterCancelledFailback(t *testing.T) {
 	r := newFailbackFixture(t, metadata.MirrorStopped) // it was cut over at the offsets 5, long before failbackTime
 	r.apply(withState(r.mirror().Alter(), r.mirror(), metadata.MirrorStopped))
-	none := r.step(private.FailbackRequest{Step: private.FailbackBegin}).Checkpoint
-	sent := private.FailbackCheckpoint{Partition: 1, Source: 5, From: 6, To: 9}
-	r.step(private.FailbackRequest{Step: private.FailbackSaveCheckpoint, Prev: none, Next: sent})
-	r.step(private.FailbackRequest{Step: private.FailbackDone})
+	none := r.step(kctlmsg.FailbackRequest{Step: kctlmsg.FailbackBegin}).Checkpoint
+	sent := kctlmsg.FailbackCheckpoint{Partition: 1, Source: 5, From: 6, To: 9}
+	r.step(kctlmsg.FailbackRequest{Step: kctlmsg.FailbackSaveCheckpoint, Prev: none, Next: sent})
+	r.step(kctlmsg.FailbackRequest{Step: kctlmsg.FailbackDone})
 	if len(WatchedForLateWrites(r.mirror(), failbackTime)) != 0 {
 		t.Error("the source is watched while its clients use it")
 	}
-	r.step(private.FailbackRequest{Step: private.FailbackCancel})
+	r.step(kctlmsg.FailbackRequest{Step: kctlmsg.FailbackCancel})
 	watched := WatchedForLateWrites(r.mirror(), failbackTime.Add(LateWriteWindow))
 	if len(watched) != 1 || len(WatchedForLateWrites(r.mirror(), failbackTime.Add(LateWriteWindow+time.Second))) != 0 {
 		t.Fatal("the source is not watched for a day")

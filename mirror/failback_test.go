@@ -25,11 +25,11 @@ func newFailbackFixture(t *testing.T, state metadata.MirrorState) failbackFixtur
 	return r
 }
 
-func (r failbackFixture) try(q private.FailbackRequest) (private.FailbackState, error) {
+func (r failbackFixture) try(q kctlmsg.FailbackRequest) (kctlmsg.FailbackState, error) {
 	q.Name, q.Topics = "m", []string{"t"}
 	c, err := Target{Image: r.im, Mirror: r.mirror()}.FailbackStep(q, failbackTime)
 	if err != nil {
-		return private.FailbackState{}, err
+		return kctlmsg.FailbackState{}, err
 	}
 	if !c.IsEmpty() {
 		r.apply(c)
@@ -37,7 +37,7 @@ func (r failbackFixture) try(q private.FailbackRequest) (private.FailbackState, 
 	return Target{Image: r.im, Mirror: r.mirror()}.FailbackState(q)
 }
 
-func (r failbackFixture) step(q private.FailbackRequest) private.FailbackPartition {
+func (r failbackFixture) step(q kctlmsg.FailbackRequest) kctlmsg.FailbackPartition {
 	r.t.Helper()
 	state, err := r.try(q)
 	if err != nil {
@@ -47,7 +47,7 @@ func (r failbackFixture) step(q private.FailbackRequest) private.FailbackPartiti
 	return partitions[len(partitions)-1]
 }
 
-func (r failbackFixture) wantRejected(q private.FailbackRequest, why string) {
+func (r failbackFixture) wantRejected(q kctlmsg.FailbackRequest, why string) {
 	r.t.Helper()
 	if _, err := r.try(q); err == nil || !strings.Contains(err.Error(), why) {
 		r.t.Errorf("%s: %v, want %s", q.Step, err, why)
@@ -60,27 +60,27 @@ func (r failbackFixture) ingest() *metadata.Ingest {
 }
 
 func TestFailbackKeepsTopicReadOnlyAndSuspendsRetention(t *testing.T) {
-	newFailbackFixture(t, metadata.MirrorMirroring).wantRejected(private.FailbackRequest{Step: private.FailbackBegin}, "still being mirrored")
+	newFailbackFixture(t, metadata.MirrorMirroring).wantRejected(kctlmsg.FailbackRequest{Step: kctlmsg.FailbackBegin}, "still being mirrored")
 	r := newFailbackFixture(t, metadata.MirrorStopped)
-	for _, step := range []private.FailbackStep{private.FailbackUnfreeze, private.FailbackDone} {
-		r.wantRejected(private.FailbackRequest{Step: step}, "is writable")
+	for _, step := range []kctlmsg.FailbackStep{kctlmsg.FailbackUnfreeze, kctlmsg.FailbackDone} {
+		r.wantRejected(kctlmsg.FailbackRequest{Step: step}, "is writable")
 	}
-	before := r.step(private.FailbackRequest{Step: private.FailbackRead}).LeaderEpoch
+	before := r.step(kctlmsg.FailbackRequest{Step: kctlmsg.FailbackRead}).LeaderEpoch
 	for range 2 {
-		epoch := r.step(private.FailbackRequest{Step: private.FailbackBegin}).LeaderEpoch
+		epoch := r.step(kctlmsg.FailbackRequest{Step: kctlmsg.FailbackBegin}).LeaderEpoch
 		if c := r.ingest(); epoch != before+1 || c == nil || c.Phase != metadata.IngestReadOnly || !c.HoldRetention {
 			t.Fatalf("epoch %d after %d, role %+v", epoch, before, c)
 		}
 	}
-	r.wantRejected(private.FailbackRequest{Step: "sideways"}, "unknown `kctl mirror back` step")
-	for _, step := range []private.FailbackStep{private.FailbackUnfreeze, private.FailbackDone, private.FailbackBegin} {
-		r.step(private.FailbackRequest{Step: step})
+	r.wantRejected(kctlmsg.FailbackRequest{Step: "sideways"}, "unknown `kctl mirror back` step")
+	for _, step := range []kctlmsg.FailbackStep{kctlmsg.FailbackUnfreeze, kctlmsg.FailbackDone, kctlmsg.FailbackBegin} {
+		r.step(kctlmsg.FailbackRequest{Step: step})
 	}
 	stored, _ := r.mirror().Topic("t")
 	if c := r.ingest(); stored.State != metadata.MirrorRolledBack || stored.Frozen || c == nil || c.HoldRetention {
 		t.Fatalf("%+v, role %+v", stored, c)
 	}
-	r.step(private.FailbackRequest{Step: private.FailbackCancel})
+	r.step(kctlmsg.FailbackRequest{Step: kctlmsg.FailbackCancel})
 	if r.ingest() != nil {
 		t.Fatalf("role %+v", r.ingest())
 	}
@@ -88,20 +88,20 @@ func TestFailbackKeepsTopicReadOnlyAndSuspendsRetention(t *testing.T) {
 
 func TestFailbackProgressIsUpdatedByCompareAndSwap(t *testing.T) {
 	r := newFailbackFixture(t, metadata.MirrorStopped)
-	none := r.step(private.FailbackRequest{Step: private.FailbackBegin}).Checkpoint
-	first, second := private.FailbackCheckpoint{Partition: 1, Source: 5, From: 5, To: 7}, private.FailbackCheckpoint{Partition: 1, To: 9}
-	store := func(prev, next private.FailbackCheckpoint) private.FailbackRequest {
-		return private.FailbackRequest{Step: private.FailbackSaveCheckpoint, Prev: prev, Next: next}
+	none := r.step(kctlmsg.FailbackRequest{Step: kctlmsg.FailbackBegin}).Checkpoint
+	first, second := kctlmsg.FailbackCheckpoint{Partition: 1, Source: 5, From: 5, To: 7}, kctlmsg.FailbackCheckpoint{Partition: 1, To: 9}
+	store := func(prev, next kctlmsg.FailbackCheckpoint) kctlmsg.FailbackRequest {
+		return kctlmsg.FailbackRequest{Step: kctlmsg.FailbackSaveCheckpoint, Prev: prev, Next: next}
 	}
-	for i, q := range []private.FailbackRequest{store(none, first), store(none, first), store(none, second)} {
+	for i, q := range []kctlmsg.FailbackRequest{store(none, first), store(none, first), store(none, second)} {
 		if got := r.step(q).Checkpoint; got != first {
 			t.Errorf("request %d leaves %+v", i, got)
 		}
 	}
-	r.wantRejected(store(none, private.FailbackCheckpoint{Partition: 2}), "an existing partition")
-	r.step(private.FailbackRequest{Step: private.FailbackCancel})
+	r.wantRejected(store(none, kctlmsg.FailbackCheckpoint{Partition: 2}), "an existing partition")
+	r.step(kctlmsg.FailbackRequest{Step: kctlmsg.FailbackCancel})
 	r.wantRejected(store(first, second), "cancelled")
-	if got := r.step(private.FailbackRequest{Step: private.FailbackBegin}).Checkpoint; got != first {
+	if got := r.step(kctlmsg.FailbackRequest{Step: kctlmsg.FailbackBegin}).Checkpoint; got != first {
 		t.Errorf("a later run finds %+v", got)
 	}
 }

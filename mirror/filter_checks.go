@@ -19,7 +19,7 @@ import (
 const MatchNone = "^$"
 
 // placeholder finds $NAME, ${NAME} and {{NAME}}. As patterns they are valid, and match no name.
-var placeholder = pattern.New(`^\$.|[^\\]\$\{|\{\{`)
+var placeholder = lazyregexp.New(`^\$.|[^\\]\$\{|\{\{`)
 
 // IsExclusion reports whether a setting is a filter that leaves names out.
 func IsExclusion(setting string) bool { return strings.HasSuffix(setting, ".exclude") }

@@ -40,8 +40,8 @@ type LogState struct {
 	Stable                    int64        // the last stable offset, read after HighWatermark
 	StaleKeyRisk              StaleKeyRisk // as the metadata stores it
 	Fork                      metadata.DivergencePoint
-	Holes                     mark.Range // spans the offsets that repairs have given up
-	Corrupt                   bool       // it has unreadable records, which a repair will turn into a hole
+	Holes                     incomplete.Range // spans the offsets that repairs have given up
+	Corrupt                   bool             // it has unreadable records, which a repair will turn into a hole
 }
 
 // LocalLog is the local partition's log as a Follower reads it. Only State is called for every

@@ -40,7 +40,7 @@ func (f *Follower) verifyFillers(r FetchResponse, log LogState, local LocalLog) 
 	if f.filledFrom == noFillers {
 		return Step{}
 	}
-	found, next, err := firstRecordIn(Page{Records: r.Records}, mark.Range{From: r.Request.From, To: log.End})
+	found, next, err := firstRecordIn(Page{Records: r.Records}, incomplete.Range{From: r.Request.From, To: log.End})
 	switch {
 	case errors.Is(err, ErrNothingYet):
 	case err != nil:
@@ -59,7 +59,7 @@ const onlyAtSource = "the copy has a hole at offset %d, where the source has rec
 
 // firstRecordIn returns the offset of a page's first record within r, or -1, and the offset of the
 // next read. The page was read at r.From.
-func firstRecordIn(p Page, r mark.Range) (found, next int64, err error) {
+func firstRecordIn(p Page, r incomplete.Range) (found, next int64, err error) {
 	records := batch.NewReader(0)
 	defer records.Close()
 	found = -1
@@ -94,10 +94,10 @@ func withHole(s Step, r CheckResponse, local LocalLog) Step {
 	return divergedWithin(at, local, "%s; the copy also has a hole at offset %d", s.Failure.Text, at)
 }
 
-func fillersOf(p Page) (all []mark.Range) {
+func fillersOf(p Page) (all []incomplete.Range) {
 	eachBatch(p.Records, func(b batch.Batch) bool {
 		if b.IsFiller() && b.ProducerID() < 0 {
-			all = append(all, mark.Range{From: b.BaseOffset(), To: b.NextOffset()})
+			all = append(all, incomplete.Range{From: b.BaseOffset(), To: b.NextOffset()})
 		}
 		return true
 	})
@@ -115,7 +115,7 @@ const sourceHasHole = "; this copy may also have records that a repair of the so
 // read. Otherwise the user is told of a loss anyway, and only the front of the log is read.
 func (f *Failure) NoteSourceHole(local LocalLog, source SourceLog) {
 	log := local.State()
-	replaced, repaired := mark.Range{From: f.At, To: log.End}, f.Reason == Diverged && !log.Holes.Empty()
+	replaced, repaired := incomplete.Range{From: f.At, To: log.End}, f.Reason == Diverged && !log.Holes.Empty()
 	if f.FromScratch || log.StaleKeyRisk.Unchecked {
 		replaced.From = log.Start
 	} else if !repaired {
@@ -130,7 +130,7 @@ func (f *Failure) NoteSourceHole(local LocalLog, source SourceLog) {
 }
 
 // fillsHole reports whether the local log has a record in a hole of the source's pages that cover r.
-func fillsHole(local LocalLog, source SourceLog, r mark.Range) (bool, error) {
+func fillsHole(local LocalLog, source SourceLog, r incomplete.Range) (bool, error) {
 	for !r.Empty() {
 		page, err := source.Read(r.From, false)
 		if err != nil {
@@ -156,8 +156,8 @@ func fillsHole(local LocalLog, source SourceLog, r mark.Range) (bool, error) {
 // A HoleCheck asks the source for the offsets that repairs of the local log have given up. One
 // goroutine uses it, and needs no lock of the Follower for that.
 type HoleCheck struct {
-	unread mark.Range   // of the local log
-	holes  []mark.Range // found there, and not proven yet
+	unread incomplete.Range   // of the local log
+	holes  []incomplete.Range // found there, and not proven yet
 
 	// NoHoles says that the local log has shown no hole, as after a recovery.
 	NoHoles bool
@@ -173,7 +173,7 @@ func (f *Follower) HoleCheck(log LogState) *HoleCheck {
 		return nil
 	}
 	if f.holes == nil {
-		f.holes = &HoleCheck{unread: mark.Range{From: log.Holes.From, To: min(log.Holes.To, log.End)}, NoHoles: true}
+		f.holes = &HoleCheck{unread: incomplete.Range{From: log.Holes.From, To: min(log.Holes.To, log.End)}, NoHoles: true}
 	}
 	return f.holes
 }
@@ -201,7 +201,7 @@ func (c *HoleCheck) findHoles(log LogState, local LocalLog) error {
 		return err
 	}
 	next, err := page.walk(c.unread.From, func(b batch.Batch) error {
-		hole := mark.Range{From: c.unread.From, To: b.BaseOffset()} // the object store has gaps for fillers
+		hole := incomplete.Range{From: c.unread.From, To: b.BaseOffset()} // the object store has gaps for fillers
 		if log.Compacted || hole.From < log.CompactedTo {
 			hole.From = max(hole.From, hole.To)
 		}

@@ -12,7 +12,7 @@ import (
 // repair gives up records of a log that has one batch for each offset.
 func (l *memLog) repair(offsets ...int64) {
 	for _, at := range offsets {
-		l.batches[at], l.holes = batch.NewFiller(at, at+1, 0), l.holes.Span(mark.Range{From: at, To: at + 1})
+		l.batches[at], l.holes = batch.NewFiller(at, at+1, 0), l.holes.Span(incomplete.Range{From: at, To: at + 1})
 	}
 }
 

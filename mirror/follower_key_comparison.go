@@ -269,10 +269,10 @@ func readKeys(local LocalLog, next *int64, end int64, do func(*batch.Record) err
 
 // sourceRecords reads the source's committed records that have a key, ordered by offset.
 type sourceRecords struct {
-	records    []sourceRecord // read, and not passed yet
-	holes      []mark.Range   // the fillers of the last read
-	next       int64          // the offset of the next read
-	start, end int64          // the highest log start and high watermark that the source has reported
+	records    []sourceRecord     // read, and not passed yet
+	holes      []incomplete.Range // the fillers of the last read
+	next       int64              // the offset of the next read
+	start, end int64              // the highest log start and high watermark that the source has reported
 }
 
 type sourceRecord struct {
@@ -321,5 +321,5 @@ func (s *sourceRecords) take(offset int64, source SourceLog) (bool, error) {
 
 // hasLost reports whether the source has a hole at the offset that take was last called with.
 func (s *sourceRecords) hasLost(offset int64) bool {
-	return slices.ContainsFunc(s.holes, func(h mark.Range) bool { return h.From <= offset && offset < h.To })
+	return slices.ContainsFunc(s.holes, func(h incomplete.Range) bool { return h.From <= offset && offset < h.To })
 }

@@ -21,7 +21,7 @@ type memLog struct {
 	compacted  bool
 	appendedAt time.Time
 	risk       StaleKeyRisk // as stored
-	holes      mark.Range
+	holes      incomplete.Range
 }
 
 func (l *memLog) State() LogState {

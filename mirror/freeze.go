@@ -82,7 +82,7 @@ func (t Target) CheckFrozen(lifted []string) error {
 }
 
 // overwrittenLimits names the topics that were frozen before this mirror could copy their size limit.
-func (o Observed) overwrittenLimits() []private.MissingItem {
+func (o Observed) overwrittenLimits() []kctlmsg.MissingItem {
 	names := slices.DeleteFunc(slices.Clone(o.Topics), func(name string) bool {
 		mt, known := o.Mirror.Topic(name)
 		return !o.Frozen[name] || known && (mt.Freeze || mt.Frozen) ||
@@ -91,8 +91,8 @@ func (o Observed) overwrittenLimits() []private.MissingItem {
 	if len(names) == 0 {
 		return nil
 	}
-	return []private.MissingItem{{
-		Kind: private.MissingSettings, Topics: names, Unknown: true,
+	return []kctlmsg.MissingItem{{
+		Kind: kctlmsg.MissingSettings, Topics: names, Unknown: true,
 		Text: "the original " + MaxMessageBytes + " of " + listNames("topic", names) + " is unknown, because a " +
 			"previous mirror overwrote it on the source to block writes (--freeze), so this cluster uses its default",
 		Advice: "restore the original value on the source, or set it in this cluster after the cutover; " +

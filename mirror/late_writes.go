@@ -68,7 +68,7 @@ func (t Target) AlreadyStopped() []*metadata.MirrorTopic {
 }
 
 // OutdatedNotes returns a note for each topic of AlreadyStopped that may lack records of the source.
-func (t Target) OutdatedNotes(source []SourceTopic, ends map[string][]SourceEnd) (notes []private.MirrorNote) {
+func (t Target) OutdatedNotes(source []SourceTopic, ends map[string][]SourceEnd) (notes []kctlmsg.MirrorNote) {
 	for _, mt := range t.AlreadyStopped() {
 		s, listed := FindTopic(source, mt.Name)
 		late, complete := countLate(t.Image, mt, ends[mt.Name])
@@ -84,7 +84,7 @@ func (t Target) OutdatedNotes(source []SourceTopic, ends map[string][]SourceEnd)
 		case late > 0:
 			why = fmt.Sprintf("the source's end offsets have advanced by %d since then", late)
 		case slices.ContainsFunc(ends[mt.Name], func(e SourceEnd) bool { return !e.Known }):
-			notes = append(notes, private.MirrorNote{
+			notes = append(notes, kctlmsg.MirrorNote{
 				Topic: mt.Name, Text: "the source did not report the end offsets of topic " + mt.Name,
 			})
 			continue
@@ -94,7 +94,7 @@ func (t Target) OutdatedNotes(source []SourceTopic, ends map[string][]SourceEnd)
 		default:
 			continue
 		}
-		notes = append(notes, private.MirrorNote{Topic: mt.Name, Text: fmt.Sprintf(
+		notes = append(notes, kctlmsg.MirrorNote{Topic: mt.Name, Text: fmt.Sprintf(
 			"mirroring of topic %s ended earlier, and %s. To keep the topic unchanged in this cluster, add it to %s. "+
 				"To discard it and copy it again, delete it from this cluster and run `kctl mirror resume %s`",
 			mt.Name, why, TopicsExclude, humanize.ShellQuote(t.Mirror.Name))})

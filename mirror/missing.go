@@ -48,20 +48,20 @@ type Observed struct {
 }
 
 // FindMissing lists what the source's clients will miss here, first what holds up a cut-over.
-func FindMissing(o Observed) (all []private.MissingItem) {
+func FindMissing(o Observed) (all []kctlmsg.MissingItem) {
 	switch {
 	case o.Err != nil:
-		return []private.MissingItem{uncheckedEntry(private.MissingUnchecked,
+		return []kctlmsg.MissingItem{uncheckedEntry(kctlmsg.MissingUnchecked,
 			"whether this cluster is ready for the source cluster's clients", o.Err)}
 	case o.Mirror == nil:
 		return nil
 	}
-	for _, some := range [][]private.MissingItem{
+	for _, some := range [][]kctlmsg.MissingItem{
 		o.missingGroups(), o.redeliveries(), o.missingPermissions(), o.ineffectiveACLs(), o.missingSchemas(),
 		o.hiddenTopics(), o.excludedByDefault(), o.overwrittenLimits(),
 	} {
 		if more := len(some) - maxMissing; more > 0 {
-			some = append(some[:maxMissing], private.MissingItem{
+			some = append(some[:maxMissing], kctlmsg.MissingItem{
 				Kind: some[0].Kind, Text: fmt.Sprintf("%d more similar items are omitted",
 					more), Advice: "fix the listed items first",
 			})
@@ -71,8 +71,8 @@ func FindMissing(o Observed) (all []private.MissingItem) {
 	return all
 }
 
-func uncheckedEntry(kind private.MissingKind, what string, err error) private.MissingItem {
-	return private.MissingItem{
+func uncheckedEntry(kind kctlmsg.MissingKind, what string, err error) kctlmsg.MissingItem {
+	return kctlmsg.MissingItem{
 		Kind: kind, Unknown: true, Text: fmt.Sprintf("cannot determine %s: %v", what, err),
 		Advice: "try again, and if the check times out, select fewer topics with --topics",
 	}
@@ -85,22 +85,22 @@ type HiddenTopic struct {
 }
 
 // MissingEntry returns the entry about it.
-func (h HiddenTopic) MissingEntry() private.MissingItem {
+func (h HiddenTopic) MissingEntry() kctlmsg.MissingItem {
 	what, otherwise := "a topic named ", "exclude the topic if no client needs it"
 	if h.Prefixed { // to exclude the prefix would also stop the copies of the topics that are not hidden
 		what, otherwise = "topics whose names begin with ", "remove those topics from "+TopicsInclude
 	}
-	return private.MissingItem{
-		Kind: private.MissingTopics, Topics: []string{h.Name}, Unknown: true,
+	return kctlmsg.MissingItem{
+		Kind: kctlmsg.MissingTopics, Topics: []string{h.Name}, Unknown: true,
 		Text: "the source may have " + what + h.Name + ", which cannot be copied because the mirror's user " +
 			"does not have the Describe permission",
 		Advice: "grant that user Read (which implies Describe) and DescribeConfigs on the source, or " + otherwise,
 	}
 }
 
-func (o Observed) hiddenTopics() (all []private.MissingItem) {
+func (o Observed) hiddenTopics() (all []kctlmsg.MissingItem) {
 	if o.HiddenErr != nil {
-		all = append(all, uncheckedEntry(private.MissingTopics,
+		all = append(all, uncheckedEntry(kctlmsg.MissingTopics,
 			"whether an ACL hides source topics from the mirror's user", o.HiddenErr))
 	}
 	for _, h := range o.Hidden {
@@ -121,7 +121,7 @@ const defaultExclusion = "__.*"
 const tieringTopic = "__remote_log_metadata"
 
 // excludedByDefault names the topics that only defaultExclusion leaves out.
-func (o Observed) excludedByDefault() []private.MissingItem {
+func (o Observed) excludedByDefault() []kctlmsg.MissingItem {
 	if !o.WholeMirror || o.Mirror.State.Ended() {
 		return nil
 	}
@@ -145,8 +145,8 @@ func (o Observed) excludedByDefault() []private.MissingItem {
 	if o.filterNarrowsACLs() {
 		advice += ", and set " + ACLsInclude + " to keep copying all ACLs"
 	}
-	return []private.MissingItem{{
-		Kind: private.MissingTopics, Topics: names,
+	return []kctlmsg.MissingItem{{
+		Kind: kctlmsg.MissingTopics, Topics: names,
 		Text: "the default exclusion pattern " + defaultExclusion + " prevents mirroring of " +
 			listNames("topic", names),
 		Advice:  advice,

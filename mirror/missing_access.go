@@ -50,18 +50,18 @@ type ObservedAccess struct {
 }
 
 // UnreadableACLsEntry is the entry about ACLs that the mirror's user may not list.
-func UnreadableACLsEntry() private.MissingItem {
-	return private.MissingItem{
-		Kind: private.MissingPermissions, Unknown: true,
+func UnreadableACLsEntry() kctlmsg.MissingItem {
+	return kctlmsg.MissingItem{
+		Kind: kctlmsg.MissingPermissions, Unknown: true,
 		Text:   "ACLs are not copied, because they cannot be read from the source",
 		Advice: "grant Describe on the source cluster",
 	}
 }
 
 // UnenforcedACLsEntry is the entry about ACLs that are copied into a cluster without an authorizer.
-func UnenforcedACLsEntry() private.MissingItem {
-	return private.MissingItem{
-		Kind:   private.MissingPermissions,
+func UnenforcedACLsEntry() kctlmsg.MissingItem {
+	return kctlmsg.MissingItem{
+		Kind:   kctlmsg.MissingPermissions,
 		Text:   "the source's ACLs are stored but not enforced, because this cluster has no authorizer",
 		Advice: "set " + AuthorizerSetting + " before you move the clients",
 	}
@@ -73,18 +73,18 @@ func (a *ObservedAccess) hasOnlyACLs() bool {
 	return class == "karst" || strings.HasPrefix(strings.TrimPrefix(class, "org.apache."), "kafka.")
 }
 
-func (o Observed) missingPermissions() (all []private.MissingItem) {
+func (o Observed) missingPermissions() (all []kctlmsg.MissingItem) {
 	a := o.Access
 	switch {
 	case a == nil:
 		return nil
 	case a.Err != nil:
-		return append(all, uncheckedEntry(private.MissingPermissions, "whether all permissions are copied", a.Err))
+		return append(all, uncheckedEntry(kctlmsg.MissingPermissions, "whether all permissions are copied", a.Err))
 	case a.Result == ACLsDenied:
 		all = append(all, UnreadableACLsEntry())
 	case a.Result == ACLsUnsupported, a.Result == ACLsListed && len(a.Source) == 0 && !a.hasOnlyACLs():
-		all = append(all, private.MissingItem{
-			Kind: private.MissingPermissions, Unknown: true,
+		all = append(all, kctlmsg.MissingItem{
+			Kind: kctlmsg.MissingPermissions, Unknown: true,
 			Text: "the source lists no ACLs; if it stores permissions elsewhere, such as in roles, they are " +
 				"not copied",
 			Advice:  "grant the clients their permissions in this cluster, and then exclude all ACLs from the mirror",
@@ -112,7 +112,7 @@ func (o Observed) missingPermissions() (all []private.MissingItem) {
 			a.Result != ACLsExcluded && settings.ACLs.Excludes(id)
 	})
 	if a.TransactionsErr != nil && a.grantAtSource(nil).text != "" {
-		all = append(all, uncheckedEntry(private.MissingPermissions, "which transactional IDs are in use", a.TransactionsErr))
+		all = append(all, uncheckedEntry(kctlmsg.MissingPermissions, "which transactional IDs are in use", a.TransactionsErr))
 	}
 	return slices.Concat(all, a.inaccessible(source, acl.Topic, topics, acl.Read, acl.Write),
 		a.inaccessible(source, acl.Group, groups, acl.Read), a.inaccessible(source, acl.TransactionalID, ids, acl.Write))
@@ -154,7 +154,7 @@ type accessGap struct {
 // inaccessible names the resources on which only administrators may do one of the operations here, unless
 // the source is known to treat them so too. Where the source has Allow ACLs, they say what is needed.
 func (a *ObservedAccess) inaccessible(source *acl.Set, t acl.ResourceType, names []string, needs ...acl.Operation,
-) (all []private.MissingItem) {
+) (all []kctlmsg.MissingItem) {
 	var reasons []accessGap
 	byReason := map[accessGap][]string{}
 	for _, name := range names {
@@ -185,9 +185,9 @@ func (a *ObservedAccess) inaccessible(source *acl.Set, t acl.ResourceType, names
 	return all
 }
 
-func inaccessibleEntry(t acl.ResourceType, names []string, why accessGap) private.MissingItem {
-	m := private.MissingItem{
-		Kind: private.MissingPermissions, Unknown: why.unknown,
+func inaccessibleEntry(t acl.ResourceType, names []string, why accessGap) kctlmsg.MissingItem {
+	m := kctlmsg.MissingItem{
+		Kind: kctlmsg.MissingPermissions, Unknown: why.unknown,
 		Advice: "grant each user the permissions that it needs", Command: "kctl acl create --allow USER --op " + why.operations,
 	}
 	var what string
@@ -286,7 +286,7 @@ func (a *ObservedAccess) matchProblem(b acl.Binding) string {
 // ineffectiveACLs names the copied ACLs that match nothing here, and the uncopied ones that producers need,
 // until an ACL of this cluster's own stands in for each. To delete the copies is no cure: the
 // source's clients need them, and the mirror would copy them again.
-func (o Observed) ineffectiveACLs() (all []private.MissingItem) {
+func (o Observed) ineffectiveACLs() (all []kctlmsg.MissingItem) {
 	a := o.Access
 	if a == nil {
 		return nil
@@ -308,13 +308,13 @@ func (o Observed) ineffectiveACLs() (all []private.MissingItem) {
 		if assignReplacement(replaces, fitting, b, meant) {
 			continue
 		}
-		m := private.MissingItem{
-			Kind: private.MissingACLs, Text: fmt.Sprintf("the ACL '%.300s' never matches in this cluster, because %s",
+		m := kctlmsg.MissingItem{
+			Kind: kctlmsg.MissingACLs, Text: fmt.Sprintf("the ACL '%.300s' never matches in this cluster, because %s",
 				b, a.matchProblem(b)),
 			Advice: "create an ACL with the correct principal and resource name", Command: createACLCommand(b, meant),
 		}
 		if !a.Local.Has(b) {
-			m.Kind, m.Advice = private.MissingPermissions, "create the ACL in this cluster"
+			m.Kind, m.Advice = kctlmsg.MissingPermissions, "create the ACL in this cluster"
 			m.Text = fmt.Sprintf("the ACL '%.300s' is not copied, but applies to a producer of the mirror's topics", b)
 		}
 		if len(fitting) > 0 { // only the operator knows whose it really is

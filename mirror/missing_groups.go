@@ -37,9 +37,9 @@ func (o Observed) MayHaveShareGroups() bool {
 }
 
 // DeniedGroupEntry is the entry about a group that the mirror's user may not describe.
-func DeniedGroupEntry(id string) private.MissingItem {
-	return private.MissingItem{
-		Kind: private.MissingGroups, Groups: []string{id}, BlocksCutover: true,
+func DeniedGroupEntry(id string) kctlmsg.MissingItem {
+	return kctlmsg.MissingItem{
+		Kind: kctlmsg.MissingGroups, Groups: []string{id}, BlocksCutover: true,
 		Text: fmt.Sprintf("group %.200q is not copied, because the mirror's user is not authorized to describe it",
 			id),
 		Advice: "grant Describe on the group in the source cluster, or add the group to " + GroupsExclude,
@@ -47,16 +47,16 @@ func DeniedGroupEntry(id string) private.MissingItem {
 }
 
 // HiddenGroupsEntry is the entry about the groups that the source may hide.
-func HiddenGroupsEntry() private.MissingItem {
-	return private.MissingItem{
-		Kind: private.MissingGroups, Unknown: true, BlocksCutover: true,
+func HiddenGroupsEntry() kctlmsg.MissingItem {
+	return kctlmsg.MissingItem{
+		Kind: kctlmsg.MissingGroups, Unknown: true, BlocksCutover: true,
 		Text: "groups that the mirror's user is not authorized to describe are not copied, and they block a cutover",
 		Advice: "grant Describe on group * in the source cluster, or list all groups to migrate in " + GroupsInclude +
 			" (--groups)",
 	}
 }
 
-func (o Observed) missingGroups() (all []private.MissingItem) {
+func (o Observed) missingGroups() (all []kctlmsg.MissingItem) {
 	var seen []string
 	read := map[string]bool{}
 	for _, g := range o.Groups.All {
@@ -68,16 +68,16 @@ func (o Observed) missingGroups() (all []private.MissingItem) {
 			read[topic] = true
 		}
 	}
-	var m private.MissingItem
+	var m kctlmsg.MissingItem
 	switch {
 	case o.Groups.Err != nil:
-		return append(all, uncheckedEntry(private.MissingGroups,
+		return append(all, uncheckedEntry(kctlmsg.MissingGroups,
 			"whether all groups and share group acknowledgements are copied", o.Groups.Err))
 	case o.Groups.Hidden:
 		m = HiddenGroupsEntry()
 	case o.Groups.OnlyActive:
-		m = private.MissingItem{
-			Kind: private.MissingGroups, Unknown: true,
+		m = kctlmsg.MissingItem{
+			Kind: kctlmsg.MissingGroups, Unknown: true,
 			Topics: slices.DeleteFunc(slices.Clone(o.Topics), func(topic string) bool { return read[topic] }),
 			Text:   "the source lists only groups that have members, so the offsets of inactive groups may not be copied",
 			Advice: "list all groups, both active and inactive, in " + GroupsInclude + " (--groups)",
@@ -98,11 +98,11 @@ func (o Observed) missingGroups() (all []private.MissingItem) {
 	return slices.Insert(all, 0, m)
 }
 
-func (o Observed) redeliveries() (all []private.MissingItem) {
+func (o Observed) redeliveries() (all []kctlmsg.MissingItem) {
 	for _, g := range o.Groups.All {
 		all = append(all, Redeliveries(g.ID, g.Finished)...)
 	}
-	return slices.DeleteFunc(all, func(m private.MissingItem) bool {
+	return slices.DeleteFunc(all, func(m kctlmsg.MissingItem) bool {
 		mt, known := o.Mirror.Topic(m.Topics[0])
 		return known && mt.State.Ended()
 	})
@@ -110,10 +110,10 @@ func (o Observed) redeliveries() (all []private.MissingItem) {
 
 // Redeliveries returns the entries about one share group, one for each topic. finished is
 // ObservedGroup.Finished.
-func Redeliveries(id string, finished map[string]int64) (all []private.MissingItem) {
+func Redeliveries(id string, finished map[string]int64) (all []kctlmsg.MissingItem) {
 	for _, topic := range slices.Sorted(maps.Keys(finished)) {
-		m := private.MissingItem{
-			Kind: private.MissingJobs, Topics: []string{topic}, Groups: []string{id},
+		m := kctlmsg.MissingItem{
+			Kind: kctlmsg.MissingJobs, Topics: []string{topic}, Groups: []string{id},
 			Advice: "let the group's consumers process the remaining records on the source",
 		}
 		switch n := finished[topic]; {

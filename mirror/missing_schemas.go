@@ -28,7 +28,7 @@ func MirrorsSchemas(v controller.View, selected []SourceTopic) bool {
 	return ok
 }
 
-func (o Observed) missingSchemas() (all []private.MissingItem) {
+func (o Observed) missingSchemas() (all []kctlmsg.MissingItem) {
 	var unread []string
 	used := false
 	for _, topic := range o.Topics {
@@ -39,7 +39,7 @@ func (o Observed) missingSchemas() (all []private.MissingItem) {
 		used, all = used || len(uses) > 0, append(all, o.missingSchemasOf(topic, uses)...)
 	}
 	if o.SchemasErr != nil && len(unread) > 0 {
-		m := uncheckedEntry(private.MissingSchemas, "which schemas are used in "+listNames("topic", unread), o.SchemasErr)
+		m := uncheckedEntry(kctlmsg.MissingSchemas, "which schemas are used in "+listNames("topic", unread), o.SchemasErr)
 		m.Topics = unread
 		all = append(all, m)
 	}
@@ -49,7 +49,7 @@ func (o Observed) missingSchemas() (all []private.MissingItem) {
 	return all
 }
 
-func (o Observed) missingSchemasOf(topic string, uses []SchemaUse) (all []private.MissingItem) {
+func (o Observed) missingSchemasOf(topic string, uses []SchemaUse) (all []kctlmsg.MissingItem) {
 	var absent, other, foreign []string
 	for _, u := range uses {
 		switch {
@@ -65,8 +65,8 @@ func (o Observed) missingSchemasOf(topic string, uses []SchemaUse) (all []privat
 		if ids = slices.Compact(slices.Sorted(slices.Values(ids))); len(ids) == 0 {
 			return
 		}
-		all = append(all, private.MissingItem{
-			Kind: private.MissingSchemas, Topics: []string{topic}, Unknown: unknown,
+		all = append(all, kctlmsg.MissingItem{
+			Kind: kctlmsg.MissingSchemas, Topics: []string{topic}, Unknown: unknown,
 			Text: fmt.Sprintf("records in topic %s use %s, which this cluster's schema registry %s",
 				topic, listNames("schema ID", ids), fault),
 			Advice:  "unless the clients will keep using the source's schema registry, " + first + "copy that registry",
@@ -93,26 +93,26 @@ func (o Observed) mayShareSchemas(topic string) bool {
 
 // excludedSchemasTopic returns the entry about a registry's topic that the mirror does not select, and
 // the kind of its note. The kind is empty if there is no such entry.
-func (o Observed) excludedSchemasTopic() (m private.MissingItem, kind string) {
+func (o Observed) excludedSchemasTopic() (m kctlmsg.MissingItem, kind string) {
 	own := schemasTopic(o.View)
 	i := slices.IndexFunc(o.Others, func(s SourceTopic) bool { return s.Name == own || s.Name == defaultSchemasTopic })
 	if i < 0 {
 		return m, ""
 	}
 	theirs := o.Others[i]
-	m = private.MissingItem{
-		Kind: private.MissingSchemas, Topics: []string{theirs.Name},
+	m = kctlmsg.MissingItem{
+		Kind: kctlmsg.MissingSchemas, Topics: []string{theirs.Name},
 		Text:   "the mirror does not copy the source's schemas topic " + theirs.Name,
 		Advice: "unless the clients will keep using the source's schema registry, ",
 	}
 	switch local, exists := o.View.Image.Topic(own); {
 	case !exists:
-		kind = private.NoteWarning
+		kind = kctlmsg.NoteWarning
 		m.Text += ", so only the source's registry can decode mirrored records that use a schema"
 	case local.ID == theirs.ID || metadata.IngestOf(local) != nil && theirs.ID.IsZero():
 		return m, "" // another mirror copies the schemas, or has done so
 	default:
-		kind, m.Topics = private.NoteOtherSchemas, []string{own}
+		kind, m.Topics = kctlmsg.NoteOtherSchemas, []string{own}
 		m.Text += ", so consumers that use this cluster's schema registry may decode mirrored records " +
 			"with the wrong schema"
 		m.Advice += "discard this cluster's schemas, and "
@@ -122,9 +122,9 @@ func (o Observed) excludedSchemasTopic() (m private.MissingItem, kind string) {
 }
 
 // SchemaNotes returns what the status says about schemas. It needs only View and Others.
-func (o Observed) SchemaNotes() []private.MirrorNote {
+func (o Observed) SchemaNotes() []kctlmsg.MirrorNote {
 	if m, kind := o.excludedSchemasTopic(); kind != "" {
-		return []private.MirrorNote{m.Note(kind)}
+		return []kctlmsg.MirrorNote{m.Note(kind)}
 	}
 	return nil
 }

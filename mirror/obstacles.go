@@ -11,7 +11,7 @@ import (
 // the metrics all go by Obstacles, so a new reason needs only a line there.
 type Obstacle struct {
 	Reason string
-	Notes  []private.MirrorNote // the details, if any
+	Notes  []kctlmsg.MirrorNote // the details, if any
 	// Advice is what the operator must do. It is empty if waiting may help.
 	Advice string
 	// FromLastPoll says that the last poll of the source has shown the obstacle, which may be gone since.
@@ -20,7 +20,7 @@ type Obstacle struct {
 
 // Obstacles lists what keeps a mirror from being at most maxLag records behind its source, first
 // those that need the operator. A mirror without any has caught up, or has ended.
-func Obstacles(m private.Mirror, maxLag int64) (all []Obstacle) {
+func Obstacles(m kctlmsg.Mirror, maxLag int64) (all []Obstacle) {
 	add := func(applies bool, o Obstacle) {
 		if applies {
 			all = append(all, o)
@@ -32,13 +32,13 @@ func Obstacles(m private.Mirror, maxLag int64) (all []Obstacle) {
 		Advice: "fix the cause, or add those topics to the mirror's " + TopicsExclude,
 	})
 	add(runs && len(uncopied)+len(m.Topics) == 0, Obstacle{
-		Reason: "the mirror has no topics", FromLastPoll: m.State != private.StatePaused,
+		Reason: "the mirror has no topics", FromLastPoll: m.State != kctlmsg.StatePaused,
 		Advice: "check the mirror's " + TopicsInclude + ", and that the mirror's user has Describe on the source topics",
 	})
-	if topic, ok := firstTopicIn(m, private.StateFailed); ok {
+	if topic, ok := firstTopicIn(m, kctlmsg.StateFailed); ok {
 		all = append(all, FailedTopicObstacle(m.Name, topic))
 	}
-	topic, paused := firstTopicIn(m, private.StatePaused)
+	topic, paused := firstTopicIn(m, kctlmsg.StatePaused)
 	add(paused, Obstacle{
 		Reason: "mirroring of " + topic + " is paused",
 		Advice: "run " + humanize.Command("`kctl mirror resume %s`", m.Name) + " to continue",
@@ -58,12 +58,12 @@ func Obstacles(m private.Mirror, maxLag int64) (all []Obstacle) {
 		Advice: "run " + humanize.Command("`kctl mirror recover %s`", m.Name) + " to empty the affected partitions " +
 			"in this cluster and copy them again",
 	})
-	add(m.State == private.StateStopping && !m.IsMirroring(), Obstacle{Reason: "the topics are not writable yet"})
+	add(m.State == kctlmsg.StateStopping && !m.IsMirroring(), Obstacle{Reason: "the topics are not writable yet"})
 	add(m.SourceError != "", Obstacle{Reason: "the source is not responding"})
 	all = append(all, LagObstacles(m.MirrorLag, maxLag)...)
 	add(m.SourceError == "" && m.PolledMs < 0, Obstacle{Reason: "the source's topics are not known yet"})
-	denied := slices.ContainsFunc(m.MissingPermissions, func(n private.MirrorNote) bool {
-		return n.Kind == private.NoteDeniedGroups
+	denied := slices.ContainsFunc(m.MissingPermissions, func(n kctlmsg.MirrorNote) bool {
+		return n.Kind == kctlmsg.NoteDeniedGroups
 	})
 	add(denied, Obstacle{Reason: "the mirror's user does not have Describe on groups in the source cluster, so group " +
 		"offsets are not copied"})
@@ -73,7 +73,7 @@ func Obstacles(m private.Mirror, maxLag int64) (all []Obstacle) {
 }
 
 // missingOldestOffsets returns the part of the lag that lies below the copy's start; see Progress.MissingOldest.
-func missingOldestOffsets(m private.Mirror) (offsets int64) {
+func missingOldestOffsets(m kctlmsg.Mirror) (offsets int64) {
 	for _, t := range m.Topics {
 		for _, p := range t.Partitions {
 			if p.Error != "" {
@@ -85,7 +85,7 @@ func missingOldestOffsets(m private.Mirror) (offsets int64) {
 }
 
 // LagObstacles is the part of Obstacles that a single topic or partition has too.
-func LagObstacles(l private.MirrorLag, maxLag int64) (all []Obstacle) {
+func LagObstacles(l kctlmsg.MirrorLag, maxLag int64) (all []Obstacle) {
 	if l.LagRecords < 0 || l.Last != nil {
 		all = append(all, Obstacle{Reason: "the lag is unknown"})
 	} else if l.LagRecords > maxLag {
@@ -107,8 +107,8 @@ func FailedTopicObstacle(name, topic string) Obstacle {
 	}
 }
 
-func firstTopicIn(m private.Mirror, state string) (string, bool) {
-	i := slices.IndexFunc(m.Topics, func(t private.MirrorTopic) bool { return t.State == state && !t.Deleted })
+func firstTopicIn(m kctlmsg.Mirror, state string) (string, bool) {
+	i := slices.IndexFunc(m.Topics, func(t kctlmsg.MirrorTopic) bool { return t.State == state && !t.Deleted })
 	if i < 0 {
 		return "", false
 	}
@@ -116,7 +116,7 @@ func firstTopicIn(m private.Mirror, state string) (string, bool) {
 }
 
 // PercentCopied is 100 only without obstacles. It is -1 if the lag does not tell what is missing.
-func PercentCopied(l private.MirrorLag, obstacles []Obstacle) float64 {
+func PercentCopied(l kctlmsg.MirrorLag, obstacles []Obstacle) float64 {
 	switch {
 	case len(obstacles) == 0:
 		return 100
@@ -130,5 +130,5 @@ func PercentCopied(l private.MirrorLag, obstacles []Obstacle) float64 {
 // HasEnded reports whether a mirror or topic in the given state no longer copies from its source,
 // as after a cut-over or a failover.
 func HasEnded(state string) bool {
-	return state == private.StateStopped || state == private.StateReturning || state == private.StateReturned
+	return state == kctlmsg.StateStopped || state == kctlmsg.StateReturning || state == kctlmsg.StateReturned
 }

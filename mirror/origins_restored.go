@@ -27,8 +27,8 @@ func wasRestored(im *metadata.Image) bool {
 }
 
 // OriginsRequest returns the question with which this cluster asks a source for its origins.
-func OriginsRequest(im *metadata.Image) private.OriginsRequest {
-	q := private.OriginsRequest{ClusterID: im.ClusterID().String()}
+func OriginsRequest(im *metadata.Image) kctlmsg.OriginsRequest {
+	q := kctlmsg.OriginsRequest{ClusterID: im.ClusterID().String()}
 	if wasRestored(im) {
 		for t := range im.Topics() {
 			if _, mt, mirrored := metadata.MirrorsOf(im).ForTopic(t); !mirrored || mt.Adopted.Millis != 0 {
@@ -41,7 +41,7 @@ func OriginsRequest(im *metadata.Image) private.OriginsRequest {
 
 // OriginsForRequest answers a cluster's question. Until topics are copied from a restored cluster itself,
 // it gets the ended copies from those that it replaces.
-func OriginsForRequest(im *metadata.Image, q private.OriginsRequest) Origins {
+func OriginsForRequest(im *metadata.Image, q kctlmsg.OriginsRequest) Origins {
 	o := OriginsOf(im, q.ClusterID)
 	if len(o.Topics) > 0 || len(q.RestoredTopics) == 0 {
 		return o
@@ -52,11 +52,11 @@ func OriginsForRequest(im *metadata.Image, q private.OriginsRequest) Origins {
 	for _, id := range replaced {
 		earlier := OriginsOf(im, id)
 		o.Rules = append(o.Rules, slices.DeleteFunc(earlier.Rules, func(r OriginRule) bool { return r.Running })...)
-		o.Topics = append(o.Topics, slices.DeleteFunc(earlier.Topics, func(t private.OriginTopic) bool {
+		o.Topics = append(o.Topics, slices.DeleteFunc(earlier.Topics, func(t kctlmsg.OriginTopic) bool {
 			_, hasNewer := o.Topic(t.Name)
 			return hasNewer || t.Running || !isRestored(t.SourceID)
 		})...)
-		slices.SortFunc(o.Topics, func(a, b private.OriginTopic) int { return cmp.Compare(a.Name, b.Name) })
+		slices.SortFunc(o.Topics, func(a, b kctlmsg.OriginTopic) int { return cmp.Compare(a.Name, b.Name) })
 	}
 	for m := range metadata.MirrorsOf(im).All() {
 		if m.State.Ended() && slices.Contains(replaced, m.SourceID) {
@@ -109,7 +109,7 @@ func (p *accessPlanner) restoredRules(k ruleKind) (rules []metadata.SecurityReco
 			continue // they are those of a later release
 		}
 		filter := newRuleFilter(&metadata.Mirror{Settings: filters}, scope)
-		for _, r := range localRules(p.here, private.CompareRequest{ACLsKnown: true, QuotasKnown: filter.allQuotas}) {
+		for _, r := range localRules(p.here, kctlmsg.CompareRequest{ACLsKnown: true, QuotasKnown: filter.allQuotas}) {
 			if a, ok := r.(metadata.ACL); !ok || !isDeny(a) && filter.inScope(acl.Binding(a)) {
 				rules = append(rules, r)
 			}
@@ -131,7 +131,7 @@ func (d *differ) warnOfRestoredTopics() {
 		if !listed && !copied && d.Settings.Selects(t.Name) && !metadata.IngestOf(t).SourceOwnsLog() {
 			text := fmt.Sprintf("topic %s exists in this restored cluster, but not on the source; if it was deleted "+
 				"after the backup, run `kctl topic delete %[1]s` against this cluster", humanize.ShellQuote(t.Name))
-			d.Skipped = append(d.Skipped, private.MirrorNote{Kind: private.NoteWarning, Topic: t.Name, Text: text})
+			d.Skipped = append(d.Skipped, kctlmsg.MirrorNote{Kind: kctlmsg.NoteWarning, Topic: t.Name, Text: text})
 		}
 	}
 }

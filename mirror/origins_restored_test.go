@@ -22,7 +22,7 @@ func TestRestoredClusterRemovesOnlyRulesTheStandbyWouldHaveCopied(t *testing.T) 
 		},
 	})
 	ask := func(id uuid.UUID) Origins {
-		q := private.OriginsRequest{ClusterID: restored.id, RestoredTopics: []string{id.String()}}
+		q := kctlmsg.OriginsRequest{ClusterID: restored.id, RestoredTopics: []string{id.String()}}
 		return DecodeOrigins(OriginsForRequest(standby.im, q).Encode())
 	}
 	source := sourceWith(shared)

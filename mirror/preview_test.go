@@ -73,8 +73,8 @@ func TestOnlyRiskyBrokerSettingsAreReported(t *testing.T) {
 
 // The controller may learn of a dead source only seconds after the leaders, or never.
 func TestMirrorWithFailingFetchIsNotCaughtUp(t *testing.T) {
-	s := private.Mirror{State: private.StateMirroring, Topics: []private.MirrorTopic{
-		{Partitions: []private.MirrorPartition{{Error: "connection refused"}}}, {},
+	s := kctlmsg.Mirror{State: kctlmsg.StateMirroring, Topics: []kctlmsg.MirrorTopic{
+		{Partitions: []kctlmsg.MirrorPartition{{Error: "connection refused"}}}, {},
 	}}
 	markStale(&s)
 	if s.LagRecords != -1 || s.Last == nil || s.Topics[0].LagRecords != -1 ||

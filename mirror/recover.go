@@ -100,7 +100,7 @@ func (t Target) toRecover(mt *metadata.MirrorTopic, r Recovery) (partitions []in
 
 // rewind returns the commands that remove a loss from a partition's log and archive, or else the
 // truncation that they need first.
-func (t Target) rewind(local *metadata.Topic, loss private.MirrorLoss, r Recovery,
+func (t Target) rewind(local *metadata.Topic, loss kctlmsg.MirrorLoss, r Recovery,
 ) (commands []metadata.Command, missing []Truncation, _ error) {
 	id, archives := metadata.PartitionID{Topic: local.ID, Partition: loss.Partition}, metadata.ArchivesOf(t.Image)
 	epoch, old := local.Partitions[id.Partition].LeaderEpoch, archives.Pointer(id.Topic, id.Partition)
@@ -145,7 +145,7 @@ func (t Target) LocalOverrides(local *metadata.Topic) LocalOverrides {
 // UnverifiedNotes returns a note on the first partition that its leader has yet to compare with the
 // source, or whose leader has not seen the source's log start in starts. It returns nil if there is
 // none.
-func (t Target) UnverifiedNotes(progress ProgressMap, starts map[TopicPartition]int64) []private.MirrorNote {
+func (t Target) UnverifiedNotes(progress ProgressMap, starts map[TopicPartition]int64) []kctlmsg.MirrorNote {
 	for _, mt := range t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return mt.State.IsFetching() }) {
 		local, exists := t.Image.TopicByID(mt.ID)
 		for i := 0; exists && i < len(local.Partitions); i++ {
@@ -153,7 +153,7 @@ func (t Target) UnverifiedNotes(progress ProgressMap, starts map[TopicPartition]
 			p, reported := progress[at]
 			checked := p.Verified && p.hasSeenStart(starts[at])
 			if !checked && (!reported || !hasFailed(mt.Partition(at.Partition))) {
-				return []private.MirrorNote{{Topic: mt.Name, Text: fmt.Sprintf(
+				return []kctlmsg.MirrorNote{{Topic: mt.Name, Text: fmt.Sprintf(
 					"%s-%d has not been compared with the source yet%s", mt.Name, i, p.problemSuffix())}}
 			}
 		}

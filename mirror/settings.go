@@ -121,7 +121,7 @@ func SplitPatterns(list string) (patterns []string) {
 	return slices.DeleteFunc(patterns, func(p string) bool { return p == "" })
 }
 
-var lookAround = pattern.New(`\(\?<?[=!]`)
+var lookAround = lazyregexp.New(`\(\?<?[=!]`)
 
 // compile joins patterns into one regular expression for whole names. It returns nil for none.
 func compile(patterns []string) (*regexp.Regexp, error) {
@@ -129,12 +129,12 @@ func compile(patterns []string) (*regexp.Regexp, error) {
 		return nil, nil
 	}
 	for _, p := range patterns {
-		if _, err := pattern.CompileBounded(p); err != nil && lookAround().MatchString(p) {
+		if _, err := lazyregexp.CompileBounded(p); err != nil && lookAround().MatchString(p) {
 			return nil, fmt.Errorf("%q uses look-ahead or look-behind, which is not supported; list the names to "+
 				"exclude in a setting such as %s", p, TopicsExclude)
 		} else if err != nil {
 			return nil, fmt.Errorf("%q is not a valid regular expression (use .* to match any text): %w", p, err)
 		}
 	}
-	return pattern.CompileBounded("^(?:(?:" + strings.Join(patterns, ")|(?:") + "))$")
+	return lazyregexp.CompileBounded("^(?:(?:" + strings.Join(patterns, ")|(?:") + "))$")
 }

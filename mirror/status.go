@@ -17,20 +17,20 @@ type BrokerReports struct {
 	// Synced has, for each partition, the offset up to which all in-sync replicas have the log on
 	// their disks. It is reported during a cut-over or with OpenTxns, and is -1 otherwise.
 	Synced   map[TopicPartition]int64
-	OpenTxns map[TopicPartition][]private.OpenTxn // open transactions, if they were asked for
+	OpenTxns map[TopicPartition][]kctlmsg.OpenTxn // open transactions, if they were asked for
 	// PollerReport is nil if the controller did not answer, or has not begun to poll.
 	PollerReport *PollerReport
-	Stale        bool // see private.MirrorsRequest.WithinMs
+	Stale        bool // see kctlmsg.MirrorsRequest.WithinMs
 }
 
 // PollerReport are what the controller has seen at the source.
 type PollerReport struct {
 	SourceError   string
 	PolledMs      int64 // milliseconds since the last poll that succeeded; -1 if none has
-	Extras        private.MirrorMetadata
+	Extras        kctlmsg.MirrorMetadata
 	OffsetsDue    bool // see OffsetsDue
 	OffsetsCapped bool // see CapsOffsets
-	Waiting       []private.MirrorNote
+	Waiting       []kctlmsg.MirrorNote
 	// LateWrites has the offsets that the source has gained since the cut-over, by topic. It also names
 	// the topics that were created there since.
 	LateWrites map[string]int64
@@ -43,16 +43,16 @@ type StatusOptions struct {
 }
 
 var stateNames = [...]string{
-	metadata.MirrorMirroring: private.StateMirroring, metadata.MirrorPaused: private.StatePaused,
-	metadata.MirrorStopping: private.StateStopping, metadata.MirrorStopped: private.StateStopped,
-	metadata.MirrorRollingBack: private.StateReturning, metadata.MirrorRolledBack: private.StateReturned,
+	metadata.MirrorMirroring: kctlmsg.StateMirroring, metadata.MirrorPaused: kctlmsg.StatePaused,
+	metadata.MirrorStopping: kctlmsg.StateStopping, metadata.MirrorStopped: kctlmsg.StateStopped,
+	metadata.MirrorRollingBack: kctlmsg.StateReturning, metadata.MirrorRolledBack: kctlmsg.StateReturned,
 }
 
 // Status builds a mirror's status from the image and the brokers' reports. The caller adds the
 // mirror's settings and this cluster's address.
-func Status(im *metadata.Image, m *metadata.Mirror, g BrokerReports, o StatusOptions) private.Mirror {
-	s := private.Mirror{
-		Name: m.Name, State: stateNames[m.State], SourceID: m.SourceID, PolledMs: -1, Topics: []private.MirrorTopic{},
+func Status(im *metadata.Image, m *metadata.Mirror, g BrokerReports, o StatusOptions) kctlmsg.Mirror {
+	s := kctlmsg.Mirror{
+		Name: m.Name, State: stateNames[m.State], SourceID: m.SourceID, PolledMs: -1, Topics: []kctlmsg.MirrorTopic{},
 		Restored: wasRestored(im), Stale: g.Stale,
 	}
 	found := cmp.Or(g.PollerReport, &PollerReport{PolledMs: -1})
@@ -77,16 +77,16 @@ func Status(im *metadata.Image, m *metadata.Mirror, g BrokerReports, o StatusOpt
 		addLag(&s.MirrorLag, t.MirrorLag)
 		states[t.State]++
 	}
-	for _, state := range []string{private.StateReturning, private.StateStopping, private.StateFailed} {
+	for _, state := range []string{kctlmsg.StateReturning, kctlmsg.StateStopping, kctlmsg.StateFailed} {
 		if states[state] > 0 {
 			s.State = state
 		}
 	}
-	if n := states[private.StateReturned]; n > 0 && n == len(s.Topics) {
-		s.State = private.StateReturned
+	if n := states[kctlmsg.StateReturned]; n > 0 && n == len(s.Topics) {
+		s.State = kctlmsg.StateReturned
 	}
-	if m.State.IsFetching() && len(s.SkippedOfKind(private.NoteNotMirrored)) > 0 {
-		s.State = private.StateFailed
+	if m.State.IsFetching() && len(s.SkippedOfKind(kctlmsg.NoteNotMirrored)) > 0 {
+		s.State = kctlmsg.StateFailed
 		addLag(&s.MirrorLag, unknownLag)
 	}
 	markStale(&s)
@@ -100,8 +100,8 @@ func Status(im *metadata.Image, m *metadata.Mirror, g BrokerReports, o StatusOpt
 // or a leader. The local leaders know only the end offsets that the source last reported, so a lag
 // of 0 becomes "unknown". It runs after the lags were added up, so that a sum above 0 stays a
 // number, as a lower bound.
-func markStale(s *private.Mirror) {
-	mark := func(l *private.MirrorLag, fetchFails bool) {
+func markStale(s *kctlmsg.Mirror) {
+	mark := func(l *kctlmsg.MirrorLag, fetchFails bool) {
 		age := s.PolledMs
 		switch {
 		case l.LagRecords < 0:
@@ -114,7 +114,7 @@ func markStale(s *private.Mirror) {
 		default:
 			return
 		}
-		l.Last = &private.LastLag{Records: l.LagRecords, AgeMs: age}
+		l.Last = &kctlmsg.LastLag{Records: l.LagRecords, AgeMs: age}
 		l.RecordsPerSecond, l.BytesPerSecond, l.LeftMs = 0, 0, -1
 		if l.LagRecords == 0 {
 			l.LagRecords, l.LagMs = -1, age
@@ -141,8 +141,8 @@ func markStale(s *private.Mirror) {
 }
 
 func topicStatus(im *metadata.Image, m *metadata.Mirror, mt *metadata.MirrorTopic, g BrokerReports, o StatusOptions,
-) private.MirrorTopic {
-	t := private.MirrorTopic{
+) kctlmsg.MirrorTopic {
+	t := kctlmsg.MirrorTopic{
 		Name: mt.Name, ID: mt.ID.String(), State: stateNames[mt.State], Pending: pendingDeletions(mt, g, o.Delay),
 		Frozen:               mt.Frozen && mt.Ends != nil, // a cut-over ends only if the source shows its freeze
 		MaxBytesBeforeFreeze: mt.UnfreezeTo, EndedAtMs: mt.EndedMillis, Ends: mt.Ends, AdoptedAtMs: mt.Adopted.Millis,
@@ -162,7 +162,7 @@ func topicStatus(im *metadata.Image, m *metadata.Mirror, mt *metadata.MirrorTopi
 		p := partitionStatus(mt, TopicPartition{mt.Name, int32(i)}, g)
 		p.Leader = int32(local.Partitions[i].Leader)
 		if now := local.Partitions[i].Ingest; mt.State.Ended() && now.Ending() && now.Owner == OwnerName(m.Name) {
-			p.State = private.StateStopping
+			p.State = kctlmsg.StateStopping
 		}
 		if p.State != stateNames[mt.State] {
 			t.State = p.State
@@ -175,11 +175,11 @@ func topicStatus(im *metadata.Image, m *metadata.Mirror, mt *metadata.MirrorTopi
 	return t
 }
 
-var unknownLag = private.MirrorLag{LagRecords: -1, LagMs: -1, LeftMs: -1}
+var unknownLag = kctlmsg.MirrorLag{LagRecords: -1, LagMs: -1, LeftMs: -1}
 
-func partitionStatus(mt *metadata.MirrorTopic, at TopicPartition, g BrokerReports) private.MirrorPartition {
+func partitionStatus(mt *metadata.MirrorTopic, at TopicPartition, g BrokerReports) kctlmsg.MirrorPartition {
 	record := mt.Partition(at.Partition)
-	s := private.MirrorPartition{
+	s := kctlmsg.MirrorPartition{
 		Partition: at.Partition, State: stateNames[mt.State], Start: -1, HighWatermark: -1, SourceEnd: -1,
 		Missed: record.Missed, OpenTxns: len(g.OpenTxns[at]),
 	}
@@ -198,15 +198,15 @@ func partitionStatus(mt *metadata.MirrorTopic, at TopicPartition, g BrokerReport
 		s.Records = p.HighWatermark - p.Start
 	}
 	if hasFailed(record) {
-		s.State, s.Error = private.StateFailed, record.Reason
+		s.State, s.Error = kctlmsg.StateFailed, record.Reason
 	} else if g.Progress[at].KeysUnchecked || StaleKeyRiskOf(record).Unchecked {
 		s.UncheckedPartitions = 1
 	}
 	return s
 }
 
-func (p Progress) statusLag() private.MirrorLag {
-	lag := private.MirrorLag{
+func (p Progress) statusLag() kctlmsg.MirrorLag {
+	lag := kctlmsg.MirrorLag{
 		LagRecords: p.LagRecords, LagMs: p.Lag.Milliseconds(),
 		RecordsPerSecond: p.RecordsPerSecond, BytesPerSecond: p.BytesPerSecond,
 	}
@@ -218,7 +218,7 @@ func (p Progress) statusLag() private.MirrorLag {
 }
 
 // addLag adds the lag of a partition or topic to a sum. The sum is unknown (-1) if any part is.
-func addLag(sum *private.MirrorLag, part private.MirrorLag) {
+func addLag(sum *kctlmsg.MirrorLag, part kctlmsg.MirrorLag) {
 	if sum.LagRecords < 0 || part.LagRecords < 0 {
 		sum.LagRecords = -1
 	} else {
@@ -237,7 +237,7 @@ func addLag(sum *private.MirrorLag, part private.MirrorLag) {
 }
 
 // timeLeft returns the milliseconds that catching up takes at the present rate; -1 if unknown.
-func timeLeft(lag private.MirrorLag) int64 {
+func timeLeft(lag kctlmsg.MirrorLag) int64 {
 	switch {
 	case lag.LagRecords == 0:
 		return 0
@@ -248,16 +248,16 @@ func timeLeft(lag private.MirrorLag) int64 {
 }
 
 // pendingDeletions lists a topic's settings and log starts that are waiting for the delete delay.
-func pendingDeletions(mt *metadata.MirrorTopic, g BrokerReports, delay time.Duration) (pending []private.MirrorPendingDeletion) {
+func pendingDeletions(mt *metadata.MirrorTopic, g BrokerReports, delay time.Duration) (pending []kctlmsg.MirrorPendingDeletion) {
 	for _, p := range mt.Pending {
-		pending = append(pending, private.MirrorPendingDeletion{
+		pending = append(pending, kctlmsg.MirrorPendingDeletion{
 			Setting: p.Name, Value: config.ParseStored(p.Value).Value, Partition: -1,
 			DueAtMs: p.SeenMillis + delay.Milliseconds(),
 		})
 	}
 	for _, p := range mt.Partitions {
 		if p.PendingStart > 0 && !hasFailed(p) {
-			pending = append(pending, private.MirrorPendingDeletion{
+			pending = append(pending, kctlmsg.MirrorPendingDeletion{
 				Partition: p.Partition, Start: p.PendingStart, DueAtMs: p.PendingSinceMillis + delay.Milliseconds(),
 			})
 			if reported := g.Progress[TopicPartition{mt.Name, p.Partition}]; reported.Epoch != 0 {
@@ -270,8 +270,8 @@ func pendingDeletions(mt *metadata.MirrorTopic, g BrokerReports, delay time.Dura
 
 // PendingTrims returns a topic's pending log starts that may be a mistake. It leaves out those that
 // retention or Kafka Streams has made, which they do all the time.
-func PendingTrims(t private.MirrorTopic) []private.MirrorPendingDeletion {
-	return slices.DeleteFunc(slices.Clone(t.Pending), func(p private.MirrorPendingDeletion) bool {
+func PendingTrims(t kctlmsg.MirrorTopic) []kctlmsg.MirrorPendingDeletion {
+	return slices.DeleteFunc(slices.Clone(t.Pending), func(p kctlmsg.MirrorPendingDeletion) bool {
 		return p.Unexpired == 0 || IsRepartitionTopic(t.Name)
 	})
 }
@@ -279,12 +279,12 @@ func PendingTrims(t private.MirrorTopic) []private.MirrorPendingDeletion {
 // FailoverLosses lists what a failover would lose in each partition that is still being copied: the
 // last known lag, the open transactions, which are aborted, and why the copy has failed or is
 // suspect.
-func (t Target) FailoverLosses(g BrokerReports) (losses []private.MirrorLoss) {
+func (t Target) FailoverLosses(g BrokerReports) (losses []kctlmsg.MirrorLoss) {
 	for _, mt := range t.topicsNotEnded() {
 		local, exists := t.Image.TopicByID(mt.ID)
 		for i := 0; exists && i < len(local.Partitions); i++ {
 			at := TopicPartition{mt.Name, int32(i)}
-			loss := private.MirrorLoss{Topic: mt.Name, Partition: at.Partition, LagRecords: -1}
+			loss := kctlmsg.MirrorLoss{Topic: mt.Name, Partition: at.Partition, LagRecords: -1}
 			if p := g.Progress[at]; p.Known {
 				loss.LagRecords = p.LagRecords
 			}

@@ -82,8 +82,8 @@ type TopicDiff struct {
 	// The caller applies Change and then asks for the differences again.
 	HasMore bool
 	// Rejected has a note for each selected topic that cannot be copied. Its Text is only the reason.
-	Rejected []private.MirrorNote
-	Skipped  []private.MirrorNote // the topic settings that are not copied, and why
+	Rejected []kctlmsg.MirrorNote
+	Skipped  []kctlmsg.MirrorNote // the topic settings that are not copied, and why
 	Adopted  []string
 }
 
@@ -122,7 +122,7 @@ func (p Poll) DiffTopics() TopicDiff {
 		}
 		if p.Settings.Selects(s.Name) && (!known || old.State.IsFetching()) && p.Mirror.State.IsFetching() {
 			if err := d.addTopic(s, old); err != nil {
-				d.Rejected = append(d.Rejected, private.MirrorNote{Topic: s.Name, Text: err.Error()})
+				d.Rejected = append(d.Rejected, kctlmsg.MirrorNote{Topic: s.Name, Text: err.Error()})
 			}
 		}
 	}
@@ -221,7 +221,7 @@ func (d *differ) syncTopic(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.
 		return
 	}
 	if s.Problem != "" {
-		d.Rejected = append(d.Rejected, private.MirrorNote{Topic: s.Name, Text: s.Problem})
+		d.Rejected = append(d.Rejected, kctlmsg.MirrorNote{Topic: s.Name, Text: s.Problem})
 		return
 	}
 	d.syncPartitions(s, mt, t)
@@ -232,7 +232,7 @@ func (d *differ) syncTopic(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.
 
 func (d *differ) syncPartitions(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.Topic) {
 	if err := d.addPartitions(s, &mt, t); err != nil {
-		d.Rejected = append(d.Rejected, private.MirrorNote{Topic: s.Name, Text: err.Error()})
+		d.Rejected = append(d.Rejected, kctlmsg.MirrorNote{Topic: s.Name, Text: err.Error()})
 	}
 }
 
@@ -278,7 +278,7 @@ func (d *differ) reservePartitions(partitions int) bool {
 // noteSettings reports the source's values that a copy does not get. local is what it has instead.
 func (d *differ) noteSettings(s *SourceTopic, local config.Layers, skipped []string) {
 	for _, reason := range skipped {
-		d.Skipped = append(d.Skipped, private.MirrorNote{Topic: s.Name, Text: "topic " + s.Name + ": " + reason})
+		d.Skipped = append(d.Skipped, kctlmsg.MirrorNote{Topic: s.Name, Text: "topic " + s.Name + ": " + reason})
 	}
 	d.weaker.add(s, d.Settings.Properties, local)
 }

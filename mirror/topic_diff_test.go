@@ -62,7 +62,7 @@ func (c *fakeCluster) target(topics ...string) Target {
 	return t
 }
 
-func (c *fakeCluster) do(a Action, err error) private.ChangeMirrorResponse {
+func (c *fakeCluster) do(a Action, err error) kctlmsg.ChangeMirrorResponse {
 	c.t.Helper()
 	if err != nil {
 		c.t.Fatal(err)
@@ -112,9 +112,9 @@ func (c *fakeCluster) wantSettings(topic string, pairs ...string) {
 	}
 }
 
-func wantNotes(t *testing.T, notes []private.MirrorNote, texts ...string) {
+func wantNotes(t *testing.T, notes []kctlmsg.MirrorNote, texts ...string) {
 	t.Helper()
-	if !slices.EqualFunc(notes, texts, func(n private.MirrorNote, text string) bool {
+	if !slices.EqualFunc(notes, texts, func(n kctlmsg.MirrorNote, text string) bool {
 		return strings.Contains(n.Text, text)
 	}) {
 		t.Errorf("got %+v, want %q", notes, texts)

@@ -66,7 +66,7 @@ func initialSettings(chosen map[string]string) map[string]string {
 }
 
 // SourceSetting is the value that is in effect for a topic's setting at the source.
-type SourceSetting = private.SourceSetting
+type SourceSetting = kctlmsg.SourceSetting
 
 // setterOf returns how a copy stores a value of its source.
 func setterOf(s SourceSetting) config.ValueOrigin {

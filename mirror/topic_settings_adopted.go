@@ -22,7 +22,7 @@ import (
 // adoption is what the source says about the end of its copy of a topic that is being adopted. The
 // zero value says nothing.
 type adoption struct {
-	private.EndedSettings
+	kctlmsg.EndedSettings
 	restored bool // the local topic comes from a backup, so what the source has copied is newer
 }
 

@@ -38,8 +38,8 @@ func deletedAfterFailover(im *metadata.Image, mt *metadata.MirrorTopic) bool {
 	return !exists && mt.State == metadata.MirrorStopped && mt.Ends == nil
 }
 
-func notMirroredNote(m *metadata.Mirror, topic string) private.MirrorNote {
-	return private.MirrorNote{Kind: private.NoteNotMirrored, Topic: topic, Text: fmt.Sprintf(
+func notMirroredNote(m *metadata.Mirror, topic string) kctlmsg.MirrorNote {
+	return kctlmsg.MirrorNote{Kind: kctlmsg.NoteNotMirrored, Topic: topic, Text: fmt.Sprintf(
 		"topic %s is not mirrored, because it was deleted from this cluster after a failover; run `kctl mirror "+
 			"resume %s` to copy it again",
 		topic, humanize.ShellQuote(m.Name))}
@@ -47,7 +47,7 @@ func notMirroredNote(m *metadata.Mirror, topic string) private.MirrorNote {
 
 // NotResumedNotes returns notes about the selected topics that were deleted here after a failover.
 // atSource has the names of the source's topics, and is nil if they are not known yet.
-func NotResumedNotes(im *metadata.Image, m *metadata.Mirror, atSource map[string]bool) (notes []private.MirrorNote) {
+func NotResumedNotes(im *metadata.Image, m *metadata.Mirror, atSource map[string]bool) (notes []kctlmsg.MirrorNote) {
 	if m.State.Ended() {
 		return nil
 	}

@@ -18,7 +18,7 @@ import (
 
 // nodeStore is a broker's object store. Close it when its users have stopped.
 type nodeStore struct {
-	*objects.Client
+	*objstore.Client
 	n        *Node
 	checking sync.Mutex // serializes checks, which all write the same test object
 }
@@ -30,7 +30,7 @@ func (n *Node) openStore() (*nodeStore, error) {
 	if c.URL == "" {
 		return nil, nil
 	}
-	client, err := open.Open(c, objects.Options{Metrics: objects.NewMetrics(n.registry), Warn: n.logStoreWarning})
+	client, err := provider.Open(c, objstore.Options{Metrics: objstore.NewMetrics(n.registry), Warn: n.logStoreWarning})
 	if err != nil {
 		return nil, err
 	}
@@ -50,21 +50,21 @@ func (n *Node) openStore() (*nodeStore, error) {
 // check tries each kind of request on the object store. It then reads what the cluster has written
 // there, which reveals a directory that is not shared between brokers or a key that differs between
 // them.
-func (s *nodeStore) check(ctx context.Context) (steps []private.StoreStep) {
+func (s *nodeStore) check(ctx context.Context) (steps []kctlmsg.StoreStep) {
 	if !s.checking.TryLock() {
-		return []private.StoreStep{{Operation: "check", Error: "another object store check is already running on this broker"}}
+		return []kctlmsg.StoreStep{{Operation: "check", Error: "another object store check is already running on this broker"}}
 	}
 	defer s.checking.Unlock()
 	im, reachable := s.n.quorum.Image(), false
 	for _, step := range s.Check(ctx, fmt.Sprintf("%s-%d", im.ClusterID(), s.n.id)) {
 		steps = append(steps, s.describe(string(step.Op), step))
-		reachable = reachable || !step.Skipped && (step.Err == nil || errors.Is(step.Err, objects.ErrDenied))
+		reachable = reachable || !step.Skipped && (step.Err == nil || errors.Is(step.Err, objstore.ErrDenied))
 	}
 	for _, read := range []struct {
 		name string
 		try  func(context.Context, *metadata.Image) error
 	}{{"owner", s.checkOwner}, {"catalog", s.checkCatalog}} {
-		step, began := objects.CheckStep{Op: objects.Get, Skipped: !reachable}, time.Now()
+		step, began := objstore.CheckStep{Op: objstore.Get, Skipped: !reachable}, time.Now()
 		if reachable {
 			step.Err, step.Took = read.try(ctx, im), time.Since(began)
 		}
@@ -73,25 +73,25 @@ func (s *nodeStore) check(ctx context.Context) (steps []private.StoreStep) {
 	return steps
 }
 
-func (s *nodeStore) describe(name string, step objects.CheckStep) private.StoreStep {
-	out := private.StoreStep{Operation: name, Ms: step.Took.Milliseconds(), Skipped: step.Skipped}
+func (s *nodeStore) describe(name string, step objstore.CheckStep) kctlmsg.StoreStep {
+	out := kctlmsg.StoreStep{Operation: name, Ms: step.Took.Milliseconds(), Skipped: step.Skipped}
 	if step.Err != nil {
 		out.Error = step.Err.Error()
 	}
-	if errors.Is(step.Err, objects.ErrDenied) {
+	if errors.Is(step.Err, objstore.ErrDenied) {
 		out.Permission = permissionFor(step.Op, strings.HasPrefix(s.n.o.Config.Store.URL, "s3:"))
 	}
 	return out
 }
 
-func permissionFor(op objects.Op, inBucket bool) string {
+func permissionFor(op objstore.Op, inBucket bool) string {
 	switch {
 	case inBucket:
-		return map[objects.Op]string{
-			objects.Put: "s3:PutObject", objects.Get: "s3:GetObject", objects.List: "s3:ListBucket",
-			objects.Delete: "s3:DeleteObject",
+		return map[objstore.Op]string{
+			objstore.Put: "s3:PutObject", objstore.Get: "s3:GetObject", objstore.List: "s3:ListBucket",
+			objstore.Delete: "s3:DeleteObject",
 		}[op]
-	case op == objects.Get || op == objects.List:
+	case op == objstore.Get || op == objstore.List:
 		return "read access to the directory"
 	}
 	return "write access to the directory"
@@ -101,17 +101,17 @@ func permissionFor(op objects.Op, inBucket bool) string {
 // of it.
 func (s *nodeStore) checkOwner(ctx context.Context, im *metadata.Image) error {
 	if metadata.ArchivesOf(im).Ownership().State == metadata.OwnershipHeld {
-		return stored.CheckOwner(ctx, s, im)
+		return storereader.CheckOwner(ctx, s, im)
 	}
-	owner, err := stored.ReadOwner(ctx, s)
+	owner, err := storereader.ReadOwner(ctx, s)
 	if err == nil && !owner.Cluster.IsZero() && owner.Cluster != im.ClusterID() {
-		return stored.ForeignOwnerError(owner, im)
+		return storereader.ForeignOwnerError(owner, im)
 	}
 	return err
 }
 
 func (s *nodeStore) checkCatalog(ctx context.Context, im *metadata.Image) error {
-	_, err := stored.ReadNewest(ctx, s, im)
+	_, err := storereader.ReadNewest(ctx, s, im)
 	return err
 }
 

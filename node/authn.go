@@ -23,9 +23,9 @@ func (n *Node) openAuthn(_ context.Context, parts *components) error {
 	if err != nil {
 		return err
 	}
-	n.authn, err = login.Open(n.o.Config, effective, login.Options{
+	n.authn, err = authn.Open(n.o.Config, effective, authn.Options{
 		Audit: n.audit, HTTPSPort: n.https, Failures: n.failures,
-		Revocations: func() login.Revocations { return metadata.AuthStateOf(n.quorum.Image()) },
+		Revocations: func() authn.Revocations { return metadata.AuthStateOf(n.quorum.Image()) },
 		Store:       &storedAccounts{n: n}, ClusterID: n.ClusterID(), Certs: n.certs, Logger: n.log, Registry: n.registry,
 	})
 	if err == nil {
@@ -39,7 +39,7 @@ func (n *Node) authSettings(im *metadata.Image) (*config.Broker, error) {
 	if len(n.o.Config.Security) == 0 {
 		return n.o.Config, nil
 	}
-	return login.EffectiveConfig(n.o.Static, im.Configs(metadata.Resource{Type: metadata.ResourceBroker, Name: strconv.Itoa(int(n.id))}))
+	return authn.EffectiveConfig(n.o.Static, im.Configs(metadata.Resource{Type: metadata.ResourceBroker, Name: strconv.Itoa(int(n.id))}))
 }
 
 // checkAuthChange refuses a change of this broker's TLS and SASL settings that it could not apply.

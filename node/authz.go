@@ -51,7 +51,7 @@ func (n *Node) openAuthorizer(_ context.Context, parts *components) (err error) 
 }
 
 // startAudit starts the audit log. It returns nil if none is configured.
-func startAudit(o Options, failures *failing.Tracker, parts *components) (*audit.Logger, error) {
+func startAudit(o Options, failures *taskhealth.Tracker, parts *components) (*audit.Logger, error) {
 	byDefault := config.AuditOff
 	if !o.InMemory && (o.Config.Authorization.Enabled || o.Config.Authenticates()) {
 		byDefault = filepath.Join(o.Config.Data, "audit.log")

@@ -78,7 +78,7 @@ func (n *Node) formCluster(ctx context.Context) error {
 // rejectMultiBrokerImport stops a broker that has logs from forming a new cluster together with other
 // brokers. The fastest broker would decide which partitions exist, and the others would set their
 // logs aside as strays.
-func (n *Node) rejectMultiBrokerImport(r forming.Membership) error {
+func (n *Node) rejectMultiBrokerImport(r bootstrap.Membership) error {
 	if r.HasSeenLog || r.Promise == nil || len(r.Promise.Members) == 1 {
 		return nil
 	}
@@ -90,7 +90,7 @@ func (n *Node) rejectMultiBrokerImport(r forming.Membership) error {
 	return fmt.Errorf("cannot form a new multi-broker cluster on existing logs: %s contains %d topics. Either "+
 		"restore the metadata in the data directory %s, or import the logs. To import them, first remove the newly "+
 		"created cluster.json and raft/ from the data directory. Next, %s",
-		strings.Join(c.LogDirs, ", "), len(found.Topics), c.Data, settings.ImportAdvice)
+		strings.Join(c.LogDirs, ", "), len(found.Topics), c.Data, configload.ImportAdvice)
 }
 
 func unknownTopicsError(dirs []string, found inspect.ImportSource) error {

@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/readmodel/telemetry"
 )
 
-func (n *Node) newClusterView(kctl *kctlapi.Handlers, pushes *telemetry.Receiver) *readmodel.Service {
-	return readmodel.New(readmodel.Options{
+func (n *Node) newClusterView(kctl *kctlapi.Handlers, pushes *telemetry.Receiver) *clusterview.Service {
+	return clusterview.New(clusterview.Options{
 		ID: n.id, Quorum: n.quorum, Set: n.set, Groups: n.groups, Telemetry: pushes, Node: kctl.DescribeNode,
 		Peer:   n.newPool().Peer,
 		Server: func() *protocol.Server { return n.server }, HistoryBytes: n.o.Config.Metrics.HistoryBytes,
@@ -20,22 +20,22 @@ func (n *Node) newClusterView(kctl *kctlapi.Handlers, pushes *telemetry.Receiver
 	})
 }
 
-func (n *Node) securityReport() (s readmodel.Security) {
+func (n *Node) securityReport() (s clusterview.Security) {
 	for _, c := range n.certs.Status() {
-		s.Certificates = append(s.Certificates, readmodel.Certificate(c))
+		s.Certificates = append(s.Certificates, clusterview.Certificate(c))
 	}
 	for _, f := range n.authn.FailureCounts() {
-		s.FailedLogins = append(s.FailedLogins, readmodel.AuthFailures(f))
+		s.FailedLogins = append(s.FailedLogins, clusterview.AuthFailures(f))
 	}
 	return s
 }
 
 // metricsHandler serves /metrics, also while the node starts.
 func (n *Node) metricsHandler() http.Handler {
-	return &compat.Handler{Native: n.registry, Sets: n.o.Config.Metrics.Compat, Source: func() *compat.Source {
+	return &exporter.Handler{Native: n.registry, Sets: n.o.Config.Metrics.Compat, Source: func() *exporter.Source {
 		select {
 		case <-n.Ready():
-			return &compat.Source{
+			return &exporter.Source{
 				ID: n.ID(), Version: cmp.Or(n.o.Version, "unknown"), ClusterView: n.model, Set: n.set, Quorum: n.quorum,
 			}
 		default:

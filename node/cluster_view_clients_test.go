@@ -28,13 +28,13 @@ func startNodes(t testing.TB, brokers int) (all []*Node) {
 		entry = "karst.join=" + all[0].GossipAddr()
 	}
 	for _, n := range all {
-		awaitView(t, n, func(v *readmodel.View) bool { return len(v.Brokers) == brokers })
+		awaitView(t, n, func(v *clusterview.View) bool { return len(v.Brokers) == brokers })
 	}
 	return all
 }
 
 // awaitView waits for a view to which all brokers have reported, and which meets a condition.
-func awaitView(t testing.TB, n *Node, holds func(*readmodel.View) bool) {
+func awaitView(t testing.TB, n *Node, holds func(*clusterview.View) bool) {
 	t.Helper()
 	testkit.AwaitCostly(t, func() error {
 		v, err := n.model.FreshView(t.Context())
@@ -73,7 +73,7 @@ func scrapeNode(n *Node, query string) string {
 func TestViewsAndScrapesCountConnectionsWithoutFetchingClients(t *testing.T) {
 	nodes := startNodes(t, 2)
 	connectClients(t, nodes[1], 20)
-	awaitView(t, nodes[0], func(v *readmodel.View) bool { return v.Brokers[1].Connections == 20 })
+	awaitView(t, nodes[0], func(v *clusterview.View) bool { return v.Brokers[1].Connections == 20 })
 	scrapeNode(nodes[0], "compat=jmx,exporter,kminion")
 	scrapeNode(nodes[0], "scope=cluster")
 
@@ -113,7 +113,7 @@ func BenchmarkScaleClientConnections(b *testing.B) {
 	before := liveHeap()
 	for b.Loop() {
 		for _, n := range nodes {
-			awaitView(b, n, func(v *readmodel.View) bool { return v.Brokers[0].Connections >= clients })
+			awaitView(b, n, func(v *clusterview.View) bool { return v.Brokers[0].Connections >= clients })
 		}
 	}
 	b.ReportMetric((liveHeap()-before)/brokers/1e6, "heap-MB/broker")

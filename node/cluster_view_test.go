@@ -30,7 +30,7 @@ type viewFixture struct {
 func newViewFixture(t *testing.T, sets ...string) *viewFixture {
 	flags := map[string]string{"listeners": "127.0.0.1:0", "karst.http.addr": "", "karst.create.topics": "t:2"}
 	r, now := &viewFixture{t: t}, time.Now()
-	loaded, err := settings.Load(settings.Options{Flags: flags, Sets: append(sets, "group.initial.rebalance.delay.ms=0"), Embedded: true})
+	loaded, err := configload.Load(configload.Options{Flags: flags, Sets: append(sets, "group.initial.rebalance.delay.ms=0"), Embedded: true})
 	r.must(nil, err)
 	r.Node = New(Options{Config: loaded.Broker, Static: loaded.Static, InMemory: true, Wall: func() time.Time { return now }})
 	ctx, stop := context.WithCancel(context.Background())
@@ -69,9 +69,9 @@ func (r *viewFixture) client(opts ...kgo.Opt) *kgo.Client {
 	return cl
 }
 
-func (r *viewFixture) await(holds func(*readmodel.View) bool) {
+func (r *viewFixture) await(holds func(*clusterview.View) bool) {
 	r.t.Helper()
-	last := &readmodel.View{}
+	last := &clusterview.View{}
 	defer func() {
 		if r.t.Failed() {
 			r.t.Logf("groups %+v", last.Groups)
@@ -92,9 +92,9 @@ func TestClusterViewMeasuresConsumerLag(t *testing.T) {
 		o.AddOffset("t", partition, offset, -1)
 		return o
 	}
-	behind := func(records, ms readmodel.Count) {
+	behind := func(records, ms clusterview.Count) {
 		t.Helper()
-		r.await(func(v *readmodel.View) bool {
+		r.await(func(v *clusterview.View) bool {
 			return v.Lag == records && len(v.Groups) == 1 && v.Groups[0].TimeLagMs == ms
 		})
 	}
@@ -103,7 +103,7 @@ func TestClusterViewMeasuresConsumerLag(t *testing.T) {
 	r.must(r.admin.DeleteRecords(t.Context(), at(1, 2)))
 	behind(2+1, 20_000)
 	r.must(nil, r.admin.CommitAllOffsets(t.Context(), id, at(0, 99)))
-	behind(readmodel.Unknown, readmodel.Unknown) // the metrics keep the other partition, as a lower bound
+	behind(clusterview.Unknown, clusterview.Unknown) // the metrics keep the other partition, as a lower bound
 
 	w := httptest.NewRecorder()
 	r.Node.metricsHandler().ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
@@ -116,7 +116,7 @@ func TestClusterViewMeasuresConsumerLag(t *testing.T) {
 		t.Errorf("a missing group: %v", err)
 	}
 	r.must(r.admin.DeleteTopic(t.Context(), "t"))
-	r.await(func(v *readmodel.View) bool { return v.Lag == 0 })
+	r.await(func(v *clusterview.View) bool { return v.Lag == 0 })
 }
 
 func TestClusterViewShowsMembersOfEachGroupType(t *testing.T) {
@@ -132,8 +132,8 @@ func TestClusterViewShowsMembersOfEachGroupType(t *testing.T) {
 		},
 	}
 	// A share group starts at the end.
-	for id, lag := range map[string]readmodel.Count{"classic": 6, "consumer": 6, "streams": 6, "share": 0} {
-		r.await(func(*readmodel.View) bool {
+	for id, lag := range map[string]clusterview.Count{"classic": 6, "consumer": 6, "streams": 6, "share": 0} {
+		r.await(func(*clusterview.View) bool {
 			r.must(join.RequestWith(t.Context(), cl.SeedBrokers()[0]))
 			d, err := r.model.Group(t.Context(), id)
 			return err == nil && d.Type == id && d.Lag == lag && d.Members == 1 && len(d.MemberList[0].Assignment["t"]) == 2
@@ -147,7 +147,7 @@ func TestClusterViewShowsClientTelemetry(t *testing.T) {
 		ResourceType: kmsg.ConfigResourceTypeClientMetrics, ResourceName: "all",
 		Configs: []kmsg.AlterConfigsRequestResourceConfig{{Name: "metrics", Value: new("*")}, {Name: "interval.ms", Value: new("100")}},
 	}}}))
-	r.await(func(*readmodel.View) bool { return r.handlers.Features().Telemetry })
+	r.await(func(*clusterview.View) bool { return r.handlers.Features().Telemetry })
 	cl := r.client(kgo.ClientID("app"))
 	if s, err := kmsg.NewPtrGetTelemetrySubscriptionsRequest().RequestWith(t.Context(), cl); err != nil || s.TelemetryMaxBytes != 9000 {
 		t.Errorf("subscription %+v: %v", s, err)
@@ -156,7 +156,7 @@ func TestClusterViewShowsClientTelemetry(t *testing.T) {
 		r.must(cl.ProduceSync(t.Context(), &kgo.Record{Topic: "t"}).First())
 		list, err := r.model.Clients(t.Context())
 		r.must(nil, err)
-		return slices.ContainsFunc(list.Clients, func(c readmodel.Client) bool {
+		return slices.ContainsFunc(list.Clients, func(c clusterview.Client) bool {
 			return c.ClientID == "app" && c.Software == "kgo" && c.APIs["Produce"] > 0 && c.Connections[r.ID()] > 0 &&
 				len(c.Telemetry) > 0 && strings.HasPrefix(c.Telemetry[0].Name, "org.apache.kafka.")
 		})
@@ -166,10 +166,10 @@ func TestClusterViewShowsClientTelemetry(t *testing.T) {
 func TestClusterViewHistoryStaysWithinLimit(t *testing.T) {
 	for limit, kept := range map[string]bool{"0": false, "100000": true} {
 		r := newViewFixture(t, "karst.console.history.bytes="+limit)
-		r.await(func(v *readmodel.View) bool {
+		r.await(func(v *clusterview.View) bool {
 			r.model.RecordHistory(v.At, v)
-			h := r.model.History(t.Context(), time.Hour, readmodel.Series{Of: readmodel.BytesIn, Name: "t"})
-			return len(h.Points[0]) == 60 && slices.ContainsFunc(h.Points[0], readmodel.Count.Known) == kept
+			h := r.model.History(t.Context(), time.Hour, clusterview.Series{Of: clusterview.BytesIn, Name: "t"})
+			return len(h.Points[0]) == 60 && slices.ContainsFunc(h.Points[0], clusterview.Count.Known) == kept
 		})
 	}
 }

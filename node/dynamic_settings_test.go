@@ -30,7 +30,7 @@ func startNode(t testing.TB, fs vfs.FS, sets ...string) *Node {
 
 func startNodeWith(t testing.TB, o Options, sets ...string) *Node {
 	t.Helper()
-	loaded, err := settings.Load(settings.Options{
+	loaded, err := configload.Load(configload.Options{
 		Flags: map[string]string{"listeners": "127.0.0.1:0"}, Sets: append([]string{"karst.http.addr="}, sets...),
 	})
 	if err != nil {

@@ -36,7 +36,7 @@ func (n *Node) openHistory(ctx context.Context, parts *components) error {
 }
 
 func (n *Node) serveHistory(kctl *kctlapi.Handlers, parts *components) protocol.API {
-	workers := private.NewWorkers()
+	workers := kctlmsg.NewWorkers()
 	parts.start("event history requests", workers.Run, nil)
 	return kctl.ListEventsAPI(workers, n.history)
 }
@@ -66,7 +66,7 @@ func (n *Node) recordStart() {
 // startEvent is a warning unless it is the first, or follows a clean stop.
 const startEvent = "broker-started"
 
-// recentCrashes returns private.Node.CrashesAgoMs.
+// recentCrashes returns kctlmsg.Node.CrashesAgoMs.
 func (n *Node) recentCrashes() (agesMs []int64) {
 	now := n.expiry.Timestamp()
 	for _, e := range n.events.Recent(startEvent, now.Add(-time.Hour)) {
@@ -79,8 +79,8 @@ func (n *Node) recentCrashes() (agesMs []int64) {
 
 func (n *Node) recordBrokerEvent(name string, severity health.Severity, text string) {
 	subject := health.BrokerSubject(n.ID())
-	n.events.Append(private.Event{
-		Kind: private.EventBroker, Name: name, Subject: subject, Severity: string(severity), Text: subject + " " + text,
+	n.events.Append(kctlmsg.Event{
+		Kind: kctlmsg.EventBroker, Name: name, Subject: subject, Severity: string(severity), Text: subject + " " + text,
 		ID: n.incarnation.String() + "-" + name,
 	})
 }

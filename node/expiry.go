@@ -17,7 +17,7 @@ const expiryServiceTimeout = 500 * time.Millisecond
 
 // openExpiryService builds the part that compares the brokers' clocks and defaults.
 func (n *Node) openExpiryService(context.Context, *components) error {
-	n.expiry = agreement.Open(agreement.Options{
+	n.expiry = expiryservice.Open(expiryservice.Options{
 		Self: metadata.Member{Broker: n.id, Incarnation: n.incarnation}, Static: n.o.Static,
 		FS: n.o.FS, Dir: n.o.Config.Data, LogDirs: n.o.Config.LogDirs, Wall: n.o.Wall, Uptime: storage.NowIncludingSuspend,
 		Image: n.quorum.Image, Cluster: n.clusterForExpiry, Link: n.newPool(),
@@ -38,14 +38,14 @@ func (n *Node) applyClusterDefaults() {
 	n.set.ReloadSettings()
 }
 
-func (n *Node) clusterForExpiry() agree.Cluster {
+func (n *Node) clusterForExpiry() expiry.Cluster {
 	if n.member == nil {
-		return agree.Cluster{IsVoter: true, HasController: true}
+		return expiry.Cluster{IsVoter: true, HasController: true}
 	}
-	c := agree.Cluster{Peers: map[metadata.BrokerID]agree.Peer{}}
+	c := expiry.Cluster{Peers: map[metadata.BrokerID]expiry.Peer{}}
 	_, c.HasController = n.quorum.Leader()
 	for _, b := range n.quorum.Image().Brokers() {
-		c.Peers[b.ID] = agree.Peer{Incarnation: b.Incarnation, Fenced: b.Fenced}
+		c.Peers[b.ID] = expiry.Peer{Incarnation: b.Incarnation, Fenced: b.Fenced}
 	}
 	servers, _ := n.quorum.Servers()
 	for _, s := range servers {

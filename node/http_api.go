@@ -172,7 +172,7 @@ func (n *Node) startRecordsAPI(parts *components) {
 		ID: n.id, Dial: n.relay.Dial, Image: n.set.Image, Layers: n.set.Layers, Decide: n.authorizer.Decide,
 		Security: n.cluster.Security().State, ErrorStats: n.errorStats,
 		Audit: n.audit, Memory: n.budget, Readers: int(min(rest.MaxReaders, openFileLimit()/16)),
-		Schemas: func(ctx context.Context, u rest.User, q private.SchemaRequest) private.SchemaResponse {
+		Schemas: func(ctx context.Context, u rest.User, q kctlmsg.SchemaRequest) kctlmsg.SchemaResponse {
 			return n.schemas.Serve(ctx, httpIdentity(u.Principal, u.Groups, u.Host), q)
 		},
 	})

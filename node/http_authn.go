@@ -132,7 +132,7 @@ func (h *httpAuthenticator) authByCertificate(r *http.Request) (console.AuthInfo
 func (h *httpAuthenticator) finishAuth(r *http.Request, a authAttempt, failure error) (console.AuthInfo, error) {
 	var ended func() error
 	if failure == nil {
-		ended, failure = h.n.authn.CheckRevocation(login.Credential{
+		ended, failure = h.n.authn.CheckRevocation(authn.Credential{
 			Principal: a.Principal, Bearer: !a.Expires.IsZero(), Issued: a.Issued, Ended: a.Ended,
 		})
 	}
@@ -143,10 +143,10 @@ func (h *httpAuthenticator) finishAuth(r *http.Request, a authAttempt, failure e
 	if failure != nil {
 		event.Detail = failure.Error()
 		h.n.audit.Log(event)
-		h.n.errorStats.AddRejectedConn(refusal.Caller{Principal: a.Principal, Host: remoteHost(r)}, refusal.AuthFailed,
+		h.n.errorStats.AddRejectedConn(errorstats.Caller{Principal: a.Principal, Host: remoteHost(r)}, errorstats.AuthFailed,
 			"HTTP: "+failure.Error())
 		h.n.authn.CountHTTPFailure(a.mechanism)
-		tick.Sleep(r.Context().Done(), failedAuthDelay)
+		timeutil.Sleep(r.Context().Done(), failedAuthDelay)
 		return console.AuthInfo{}, failure
 	}
 	if a.session {

@@ -16,7 +16,7 @@ import (
 
 // countEviction counts a connection that was closed to make room for other logins.
 func (n *Node) countEviction(port string, host netip.Addr) {
-	n.errorStats.AddRejectedConn(refusal.Caller{Host: host}, refusal.PreauthEvicted,
+	n.errorStats.AddRejectedConn(errorstats.Caller{Host: host}, errorstats.PreauthEvicted,
 		"listener "+port+": too many unauthenticated connections")
 }
 
@@ -27,7 +27,7 @@ func (n *Node) countGateRejection(r *http.Request, status int, reason string) {
 	case status == http.StatusServiceUnavailable: // the broker is starting, and says so itself
 	case status == http.StatusUnauthorized && r.Header.Get("Authorization") != "": // finishAuth has the cause
 	default:
-		n.errorStats.AddRejectedConn(refusal.Caller{Host: remoteHost(r)}, refusal.HTTPError(status), reason)
+		n.errorStats.AddRejectedConn(errorstats.Caller{Host: remoteHost(r)}, errorstats.HTTPError(status), reason)
 	}
 }
 
@@ -55,13 +55,13 @@ func (n *Node) limitUnauthenticated(server *http.Server, tcp net.Listener, hasTL
 	return guarded
 }
 
-func callerAt(nc net.Conn) refusal.Caller {
+func callerAt(nc net.Conn) errorstats.Caller {
 	from, _ := netip.ParseAddrPort(nc.RemoteAddr().String()) // the zero value names no host
-	return refusal.Caller{Host: from.Addr().Unmap()}
+	return errorstats.Caller{Host: from.Addr().Unmap()}
 }
 
 func (n *Node) countTLSOnPlain(nc net.Conn) {
-	n.errorStats.AddRejectedConn(callerAt(nc), refusal.AuthFailed, "HTTPS: TLS is not enabled on this port")
+	n.errorStats.AddRejectedConn(callerAt(nc), errorstats.AuthFailed, "HTTPS: TLS is not enabled on this port")
 }
 
 // plainListener reports the peers that begin a TLS handshake on a port without TLS. net/http turns
@@ -73,14 +73,14 @@ type plainListener struct {
 
 func (l plainListener) Accept() (net.Conn, error) {
 	nc, err := l.Listener.Accept()
-	if c, ok := nc.(*lobby.Conn); ok {
+	if c, ok := nc.(*preauth.Conn); ok {
 		return &plainConn{Conn: c, onHandshake: l.onHandshake}, nil
 	}
 	return nc, err
 }
 
 type plainConn struct {
-	*lobby.Conn
+	*preauth.Conn
 	onHandshake func(net.Conn) // nil after the first bytes
 }
 

@@ -17,12 +17,12 @@ import (
 // startRelay starts the relay for the console's Kafka requests. It runs even without a console,
 // because the consoles of other brokers reach this broker through it.
 func (n *Node) startRelay(parts *components) {
-	o := relay.Options{ID: n.id, Server: n.server, Image: n.set.Image}
+	o := userconn.Options{ID: n.id, Server: n.server, Image: n.set.Image}
 	o.RevokedAt = n.revokedAt
 	if n.member != nil {
 		o.Link = n.member.Transport()
 	}
-	n.relay = relay.New(o)
+	n.relay = userconn.New(o)
 	parts.start("console requests", n.relay.Run, nil)
 	n.startRecordsAPI(parts)
 }
@@ -116,6 +116,6 @@ func (h *httpAuthenticator) authorize(r *http.Request, op acl.Operation) (*http.
 	if decide(acl.DescribeConfigs, acl.Cluster, acl.ClusterName).Allowed {
 		clearance = health.AccessDescribeConfigs
 	}
-	r = compat.WithCollectors(r, n.findings.Collector(clearance), n.server.UserMetrics())
-	return compat.WithHidden(r, compat.Hidden{Topic: denied(acl.Topic), Group: denied(acl.Group)}), caller, http.StatusOK
+	r = exporter.WithCollectors(r, n.findings.Collector(clearance), n.server.UserMetrics())
+	return exporter.WithHidden(r, exporter.Hidden{Topic: denied(acl.Topic), Group: denied(acl.Group)}), caller, http.StatusOK
 }

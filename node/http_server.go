@@ -91,5 +91,5 @@ func (n *Node) otherClusterWarnings() []string {
 // loopbackHTTP reports whether only this machine can reach the HTTP port.
 func (n *Node) loopbackHTTP() bool {
 	host, _, err := net.SplitHostPort(n.o.Config.HTTPAddr)
-	return err == nil && settings.IsLoopback(host)
+	return err == nil && configload.IsLoopback(host)
 }

@@ -9,7 +9,7 @@ import (
 // openHTTPS reads the certificate of the HTTP port. A member of a cluster opens that port before
 // all others.
 func (n *Node) openHTTPS() (err error) {
-	n.https, err = login.OpenHTTPSPort(n.o.Config, login.Options{Certs: n.certs, Logger: n.log})
+	n.https, err = authn.OpenHTTPSPort(n.o.Config, authn.Options{Certs: n.certs, Logger: n.log})
 	return err
 }
 

@@ -85,7 +85,7 @@ func TestHTTPSRespondsWhileBrokerWaitsForCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	n, parts := New(Options{Config: b}), &components{fail: func(error) {}}
-	n.preauth = lobby.New(lobby.Options{})
+	n.preauth = preauth.New(preauth.Options{})
 	n.certs = certs.NewWatcher(n.log, nil) // openMember has no other part either
 	if err := cmp.Or(n.openHTTPS(), n.openConsole(t.Context(), parts)); err != nil {
 		t.Fatal(err)

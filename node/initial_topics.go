@@ -30,7 +30,7 @@ func (n *Node) createInitialTopics(ctx context.Context, parts *components) error
 	n.enterPhase("creating the topics listed in karst.create.topics")
 	limited, cancel := context.WithTimeout(ctx, initialTopicsTimeout)
 	defer cancel()
-	for len(n.quorum.Image().Brokers()) < int(n.o.Config.Cluster.BootstrapExpect) && tick.Sleep(limited.Done(), 20*time.Millisecond) {
+	for len(n.quorum.Image().Brokers()) < int(n.o.Config.Cluster.BootstrapExpect) && timeutil.Sleep(limited.Done(), 20*time.Millisecond) {
 	}
 	pending = slices.DeleteFunc(pending, func(t config.InitialTopic) bool {
 		err := n.ensureTopic(ctx, t)
@@ -40,8 +40,8 @@ func (n *Node) createInitialTopics(ctx context.Context, parts *components) error
 		return err == nil
 	})
 	parts.start("initial topics", func(ctx context.Context) error {
-		backoff := tick.Backoff{First: initialTopicsRetry, Max: 10 * initialTopicsRetry}
-		for round := 0; len(pending) > 0 && tick.Sleep(ctx.Done(), backoff.Delay(round)); round++ {
+		backoff := timeutil.Backoff{First: initialTopicsRetry, Max: 10 * initialTopicsRetry}
+		for round := 0; len(pending) > 0 && timeutil.Sleep(ctx.Done(), backoff.Delay(round)); round++ {
 			pending = slices.DeleteFunc(pending, func(t config.InitialTopic) bool { return n.ensureTopic(ctx, t) == nil })
 		}
 		return nil
@@ -53,7 +53,7 @@ func (n *Node) createInitialTopics(ctx context.Context, parts *components) error
 }
 
 func (n *Node) ensureTopic(ctx context.Context, t config.InitialTopic) (err error) {
-	work := failing.Task{Kind: failing.InitialSetup, Topic: t.Name, Name: `topic "` + t.Name + `" in karst.create.topics`}
+	work := taskhealth.Task{Kind: taskhealth.InitialSetup, Topic: t.Name, Name: `topic "` + t.Name + `" in karst.create.topics`}
 	defer func() { n.failures.Report(work, err) }()
 	if _, exists := n.quorum.Image().Topic(t.Name); exists {
 		return nil

@@ -15,7 +15,7 @@ import (
 func (n *Node) clientListeners() []config.Listener {
 	c := n.o.Config
 	return slices.DeleteFunc(slices.Clone(c.Listeners), func(l config.Listener) bool {
-		taken := slices.Contains(c.OptionalAddrs, l.Addr()) && settings.AddrInUse(l.Addr())
+		taken := slices.Contains(c.OptionalAddrs, l.Addr()) && configload.AddrInUse(l.Addr())
 		if taken {
 			n.log.Warn("the address of a default listener is in use; starting without this listener",
 				"listener", l.String())

@@ -69,8 +69,8 @@ func (n *Node) watchMemory(ctx context.Context) error {
 		return nil
 	}
 	limit := humanize.Size(cmp.Or(n.o.Config.Process.MemoryLimit, collectorLimit))
-	work, owner := failing.Task{Kind: failing.Memory}, memoryOwner{}
-	for above := 0; tick.Sleep(ctx.Done(), tick.UntilTick(time.Now(), memoryInterval)); {
+	work, owner := taskhealth.Task{Kind: taskhealth.Memory}, memoryOwner{}
+	for above := 0; timeutil.Sleep(ctx.Done(), timeutil.UntilTick(time.Now(), memoryInterval)); {
 		live := memory.LiveHeap()
 		if live <= collectorLimit {
 			above = 0

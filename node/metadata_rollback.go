@@ -29,9 +29,9 @@ const recoveredFile = "recovered"
 
 // rollbackState is what the disks remember of the metadata.
 type rollbackState struct {
-	last       applied.Checkpoint       // zero if nothing is known
-	ahead      metadata.LeaderEpoch     // applied.Checkpoint.Ahead of this start
-	changed    map[string]chan struct{} // wakes the applied.Writer of each directory
+	last       appliedindex.Checkpoint  // zero if nothing is known
+	ahead      metadata.LeaderEpoch     // appliedindex.Checkpoint.Ahead of this start
+	changed    map[string]chan struct{} // wakes the appliedindex.Writer of each directory
 	rejectedBy chan metadata.BrokerID   // see quorum.Options.OnRollback
 }
 
@@ -41,7 +41,7 @@ func (n *Node) watchApplied(o *quorum.Options) {
 	}
 	c := n.o.Config
 	p := rollbackState{
-		last:    applied.ReadNewest(n.o.FS, c.Data, c.LogDirs),
+		last:    appliedindex.ReadNewest(n.o.FS, c.Data, c.LogDirs),
 		changed: map[string]chan struct{}{}, rejectedBy: make(chan metadata.BrokerID, 1),
 	}
 	for _, dir := range append([]string{c.Data}, c.LogDirs...) {
@@ -50,7 +50,7 @@ func (n *Node) watchApplied(o *quorum.Options) {
 	n.rollback, o.Applied = p, p.last.Position
 	o.OnApplied = func() {
 		for _, c := range p.changed {
-			tick.Wake(c)
+			timeutil.Wake(c)
 		}
 	}
 	o.OnRollback = func(id metadata.BrokerID) {
@@ -63,12 +63,12 @@ func (n *Node) watchApplied(o *quorum.Options) {
 
 // removeAppliedCheckpoints removes the notes of another metadata log, when a new one takes the directories over.
 func (n *Node) removeAppliedCheckpoints() (err error) {
-	if n.rollback.last == (applied.Checkpoint{}) {
+	if n.rollback.last == (appliedindex.Checkpoint{}) {
 		return nil
 	}
-	n.rollback.last = applied.Checkpoint{}
+	n.rollback.last = appliedindex.Checkpoint{}
 	for dir := range n.rollback.changed {
-		err = errors.Join(err, applied.Remove(n.o.FS, dir))
+		err = errors.Join(err, appliedindex.Remove(n.o.FS, dir))
 	}
 	return err
 }
@@ -154,8 +154,8 @@ func (n *Node) finishRollbackCheck(parts *components) {
 			return
 		}
 	}
-	checkpoint := func() applied.Checkpoint {
-		return applied.Checkpoint{Run: n.incarnation, Position: n.quorum.Applied(), Ahead: n.rollback.ahead}
+	checkpoint := func() appliedindex.Checkpoint {
+		return appliedindex.Checkpoint{Run: n.incarnation, Position: n.quorum.Applied(), Ahead: n.rollback.ahead}
 	}
 	problems := n.dirs.Problems()
 	for dir, changed := range n.rollback.changed {
@@ -163,7 +163,7 @@ func (n *Node) finishRollbackCheck(parts *components) {
 			return p.Kind == storage.DirOffline && filepath.Clean(p.Path) == filepath.Clean(dir)
 		}) {
 			parts.start("applied metadata checkpoint",
-				applied.Writer{FS: n.o.FS, Dir: dir, Current: checkpoint, Changed: changed, Logger: n.log}.Run, nil)
+				appliedindex.Writer{FS: n.o.FS, Dir: dir, Current: checkpoint, Changed: changed, Logger: n.log}.Run, nil)
 		}
 	}
 	if n.member != nil {
@@ -222,7 +222,7 @@ func (n *Node) reportRollbacks(ctx context.Context) error {
 			if err := n.dirs.ReportNamedLoss(metadata.QuorumTopic, why); err != nil {
 				n.log.Warn("cannot save the report of possible data loss, so `kctl doctor` may not show it", "err", err)
 			}
-			tick.Sleep(ctx.Done(), time.Minute) // that broker may be restarted again and again
+			timeutil.Sleep(ctx.Done(), time.Minute) // that broker may be restarted again and again
 		}
 	}
 }

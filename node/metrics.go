@@ -38,17 +38,17 @@ func (n *Node) registerMetrics() {
 
 // failureMetrics exports a series for each kind of background work, even while that work does not
 // fail.
-func failureMetrics(failures *failing.Tracker) prometheus.Collector {
+func failureMetrics(failures *taskhealth.Tracker) prometheus.Collector {
 	count := prometheus.NewDesc("karst_background_failures",
 		"Background jobs whose last attempt failed, by `part`, such as `compaction`.", []string{"part"}, nil)
 	seconds := prometheus.NewDesc("karst_background_failing_seconds",
 		"How long background work has been failing, by `part`, such as `compaction`.", []string{"part"}, nil)
 	return prometheus.CollectorFunc(func(to chan<- prometheus.Metric) {
-		byPart := map[failing.Kind]failing.Summary{}
+		byPart := map[taskhealth.Kind]taskhealth.Summary{}
 		for _, s := range failures.Summaries() {
 			byPart[s.Kind] = s
 		}
-		for _, part := range failing.Kinds() {
+		for _, part := range taskhealth.Kinds() {
 			s := byPart[part]
 			to <- prometheus.MustNewConstMetric(count, prometheus.GaugeValue, float64(s.Count), string(part))
 			to <- prometheus.MustNewConstMetric(seconds, prometheus.GaugeValue, s.For.Seconds(), string(part))

@@ -20,7 +20,7 @@ func RecoverQuorum(data string, dry bool) (quorum.Recovery, error) {
 		return quorum.Recovery{}, err
 	}
 	defer lock()
-	known := applied.Read(vfs.OS(), data)
+	known := appliedindex.Read(vfs.OS(), data)
 	dir, o := filepath.Join(data, "raft"), quorum.RecoverOptions{
 		DryRun: true, Now: time.Now(), Random: rand.Float64(), Generation: known.Generation, EpochLead: known.Ahead,
 	}
@@ -48,7 +48,7 @@ func CancelBootstrap(data string, dry bool) (string, error) {
 		return "", err
 	}
 	defer lock()
-	r, found, err := forming.Load(vfs.OS(), data)
+	r, found, err := bootstrap.Load(vfs.OS(), data)
 	switch {
 	case err != nil:
 		return "", err
@@ -62,7 +62,7 @@ func CancelBootstrap(data string, dry bool) (string, error) {
 	if dry {
 		return cluster, nil
 	}
-	return cluster, forming.Save(vfs.OS(), data, r)
+	return cluster, bootstrap.Save(vfs.OS(), data, r)
 }
 
 // lockOffline keeps brokers out of a data directory. A dry run makes no lock file: where there is

@@ -14,13 +14,13 @@ import (
 
 // rejoin gives a member whose metadata is stale a new Raft server, and leaves its partitions as
 // they are. Package member explains the steps. The parts from firstPart on are the old server's.
-func (n *Node) rejoin(ctx context.Context, why member.StaleLogError, parts *components, firstPart int) error {
+func (n *Node) rejoin(ctx context.Context, why clusterjoin.StaleLogError, parts *components, firstPart int) error {
 	directory, err := uuid.New(rand.Reader)
 	if err != nil {
 		return err
 	}
 	switch err := n.member.ReplaceRaftServer(ctx, why, directory); {
-	case errors.Is(err, member.ErrVoterNeeded):
+	case errors.Is(err, clusterjoin.ErrVoterNeeded):
 		n.log.Warn("this broker started from an outdated copy of its metadata log and may have lost its record of "+
 			"earlier Raft votes. It has caught up and remains a voter instead of leaving and rejoining the quorum, "+
 			"because the quorum would lose its majority without this broker", "reason", err)

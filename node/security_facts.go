@@ -18,14 +18,14 @@ import (
 // securityFacts gathers the facts behind doctor's security findings. DescribeConfigs would not do:
 // it lacks what the broker derives, such as an open cluster port, and cannot see the modes of
 // files.
-func (n *Node) securityFacts() *private.SecurityFacts {
+func (n *Node) securityFacts() *kctlmsg.SecurityFacts {
 	c, im := n.o.Config, n.quorum.Image()
 	current, err := n.authSettings(im)
 	if err != nil { // then the changes at run time were not applied
 		current = c
 	}
 	a, acls, secured := c.Authorization, im.Security().ACLs, c.Authenticates() || c.Authorization.Enabled
-	s := &private.SecurityFacts{
+	s := &kctlmsg.SecurityFacts{
 		Authorizer: a.Enabled, AllowIfNoACL: a.AllowIfNoACL,
 		AnonymousSuper: slices.Contains(a.SuperUsers, protocol.Anonymous),
 		ACLs:           acls.Len(), OpenACLs: countOpenACLs(acls), Audit: n.audit != nil,
@@ -38,18 +38,18 @@ func (n *Node) securityFacts() *private.SecurityFacts {
 		s.Listeners = append(s.Listeners, p)
 	}
 	if c.HTTPAddr != "" {
-		s.HTTP = private.PortSecurity{Exposed: exposed(c.HTTPAddr), Encrypted: c.HTTPS(), RequiresAuth: secured, Cleartext: secured}
+		s.HTTP = kctlmsg.PortSecurity{Exposed: exposed(c.HTTPAddr), Encrypted: c.HTTPS(), RequiresAuth: secured, Cleartext: secured}
 		s.HTTP.Exposed = s.HTTP.Exposed && !onLoopback(n.HTTPAddr())
 	}
 	for _, p := range apiPorts(c) {
-		s.Listeners = append(s.Listeners, private.PortSecurity{
+		s.Listeners = append(s.Listeners, kctlmsg.PortSecurity{
 			Name: p.option, Exposed: exposed(p.Addr), Encrypted: p.TLS, RequiresAuth: secured,
 		})
 	}
 	if n.member != nil {
 		mutual, keyed := c.Cluster.TLS == config.TLSRequire, c.Cluster.GossipKeyFile != ""
-		s.Cluster = private.PortSecurity{Exposed: exposed(c.Cluster.ClusterAddr), Encrypted: mutual, RequiresAuth: mutual}
-		s.Gossip = private.PortSecurity{Exposed: exposed(c.Cluster.GossipAddr), Encrypted: keyed, RequiresAuth: keyed}
+		s.Cluster = kctlmsg.PortSecurity{Exposed: exposed(c.Cluster.ClusterAddr), Encrypted: mutual, RequiresAuth: mutual}
+		s.Gossip = kctlmsg.PortSecurity{Exposed: exposed(c.Cluster.GossipAddr), Encrypted: keyed, RequiresAuth: keyed}
 	}
 	if !n.o.InMemory {
 		failing := n.dirs.Problems() // their disks may never answer
@@ -78,15 +78,15 @@ func makeAbsolute(paths []string) {
 
 func exposed(addr string) bool {
 	host, _, _ := net.SplitHostPort(addr) // checked when it was loaded
-	return !settings.IsLoopback(host)
+	return !configload.IsLoopback(host)
 }
 
 // onLoopback reports whether a port is bound to a loopback address. That matters for a port with a
 // host name, which Debian's hosts file may resolve to 127.0.1.1.
 func onLoopback(bound net.Addr) bool { return bound != nil && !exposed(bound.String()) }
 
-func listenerPort(l config.Listener, auth config.ListenerSecurity) private.PortSecurity {
-	p := private.PortSecurity{Name: l.Name, Exposed: exposed(l.Addr()), Encrypted: auth.TLS != nil}
+func listenerPort(l config.Listener, auth config.ListenerSecurity) kctlmsg.PortSecurity {
+	p := kctlmsg.PortSecurity{Name: l.Name, Exposed: exposed(l.Addr()), Encrypted: auth.TLS != nil}
 	p.RequiresAuth = auth.SASL != nil || p.Encrypted && auth.TLS.ClientAuth == "required"
 	p.AnyCA = p.Encrypted && auth.TLS.AcceptsAnyCA()
 	if auth.SASL == nil {

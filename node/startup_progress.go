@@ -25,7 +25,7 @@ const (
 
 // reportProgress logs what a slow start is waiting for, until the node is ready.
 func (n *Node) reportProgress(ctx context.Context) error {
-	for wait := firstProgressReport; tick.Sleep(ctx.Done(), wait); wait = progressInterval {
+	for wait := firstProgressReport; timeutil.Sleep(ctx.Done(), wait); wait = progressInterval {
 		phase := n.phase.Load()
 		select {
 		case <-n.Ready():

@@ -40,7 +40,7 @@ func (n *Node) loadSyncedTopics() durability.Topics {
 // needs no disk space.
 func (n *Node) saveSyncedTopics(topics durability.Topics) (err error) {
 	defer func() { // a full disk has its own finding
-		n.failures.Report(failing.Task{Kind: failing.Checkpoints, Name: syncedTopicsFile}, files.IgnoreDiskFull(err))
+		n.failures.Report(taskhealth.Task{Kind: taskhealth.Checkpoints, Name: syncedTopicsFile}, files.IgnoreDiskFull(err))
 	}()
 	path := filepath.Join(n.o.Config.Data, syncedTopicsFile)
 	if (durability.Topics{}).Includes(topics) {

@@ -26,13 +26,13 @@ func (c Client) withShortTimeout(ctx context.Context) (context.Context, context.
 
 // askAuthorizers asks each broker about a principal, since each has its own settings. The answer of
 // a broker that gives none is nil.
-func (c Client) askAuthorizers(ctx context.Context, ids []int32, principal string) []*private.ACLDecision {
-	q := private.CheckACLRequest{
+func (c Client) askAuthorizers(ctx context.Context, ids []int32, principal string) []*kctlmsg.ACLDecision {
+	q := kctlmsg.CheckACLRequest{
 		Principal: principal, Operation: int8(acl.Describe), ResourceType: int8(acl.Cluster), Resource: acl.ClusterName,
 	}
-	responses := make([]*private.ACLDecision, len(ids))
+	responses := make([]*kctlmsg.ACLDecision, len(ids))
 	tasks.Each(len(ids), len(ids), func(i int) {
-		if d, err := private.CheckACL.Call(ctx, c.Kafka.Broker(int(ids[i])), q); err == nil && d.Err() == nil {
+		if d, err := kctlmsg.CheckACL.Call(ctx, c.Kafka.Broker(int(ids[i])), q); err == nil && d.Err() == nil {
 			responses[i] = &d
 		}
 	})
@@ -49,9 +49,9 @@ func (c Client) SuperUsers(ctx context.Context, principals []string) (found []st
 		}
 		responses := c.askAuthorizers(ctx, ids, principal)
 		if slices.Contains(responses, nil) {
-			return nil, fault.ErrNoResult
+			return nil, operr.ErrNoResult
 		}
-		if slices.ContainsFunc(responses, func(d *private.ACLDecision) bool { return d.Basis == string(acl.SuperUser) }) {
+		if slices.ContainsFunc(responses, func(d *kctlmsg.ACLDecision) bool { return d.Basis == string(acl.SuperUser) }) {
 			found = append(found, principal)
 		}
 	}
@@ -165,7 +165,7 @@ func (c Client) WarnOfRemainingPermissions(ctx context.Context, deleted []acl.Bi
 
 // WarnOfRemainingAccess says what a user keeps after a revocation or a deletion. removed are the ACLs
 // that the same command deletes.
-func (c Client) WarnOfRemainingAccess(ctx context.Context, q private.RevokeRequest, removed ...acl.Binding) {
+func (c Client) WarnOfRemainingAccess(ctx context.Context, q kctlmsg.RevokeRequest, removed ...acl.Binding) {
 	c.WarnOfPrincipalTypos(q.Principal)
 	if q.Undo {
 		return
@@ -184,14 +184,14 @@ func (c Client) WarnOfRemainingAccess(ctx context.Context, q private.RevokeReque
 	}
 	for _, s := range c.userStatuses(ctx, q.Principal) {
 		if q.Delete {
-			s.authMethods = slices.DeleteFunc(s.authMethods, func(kind string) bool { return kind == private.AuthByPassword })
+			s.authMethods = slices.DeleteFunc(s.authMethods, func(kind string) bool { return kind == kctlmsg.AuthByPassword })
 			c.warnIfSuperUser(s)
 		} else {
 			c.warnIfNoSuchUser(s)
 		}
 		switch {
 		case len(s.authMethods) == 0:
-		case !q.Delete && !s.unknown && !slices.ContainsFunc(s.authMethods, private.ImpliesUserExists):
+		case !q.Delete && !s.unknown && !slices.ContainsFunc(s.authMethods, kctlmsg.ImpliesUserExists):
 			c.Warn("%q has no password and may not exist; however, a client can still authenticate as this user "+
 				"with %s issued for exactly this name", s.principal, strings.Join(s.authMethods, " or "))
 		default:
@@ -225,7 +225,7 @@ func (c Client) WarnOfRemainingCredentials(ctx context.Context, user string, cha
 		c.warnOfRemainingSessions(user)
 	}
 	if deleted == len(users[user]) && deleted == len(changed) {
-		c.WarnOfRemainingAccess(ctx, private.RevokeRequest{Principal: "User:" + user, Delete: true})
+		c.WarnOfRemainingAccess(ctx, kctlmsg.RevokeRequest{Principal: "User:" + user, Delete: true})
 	}
 }
 

@@ -35,8 +35,8 @@ func (a ACLs) ToDelete(chosen func(acl.Binding) bool) ([]acl.Binding, error) {
 	if found := a.Select(chosen); len(found) > 0 {
 		return found, nil
 	}
-	return nil, &fault.Error{
-		Kind: fault.NotFound, Text: "no ACL matches",
+	return nil, &operr.Error{
+		Kind: operr.NotFound, Text: "no ACL matches",
 		Advice: "`kctl acl list` shows the existing ACLs",
 	}
 }
@@ -67,7 +67,7 @@ func describeACLs(ctx context.Context, from kmsg.Requestor) (ACLs, error) {
 			all[b] = true
 		}
 	}
-	return all, fault.FromCode(resp.ErrorCode, resp.ErrorMessage)
+	return all, operr.FromCode(resp.ErrorCode, resp.ErrorMessage)
 }
 
 // CreateACLs adds bindings and returns the outcome of each.
@@ -86,7 +86,7 @@ func (c Client) CreateACLs(ctx context.Context, bindings []acl.Binding) []error 
 			return nil, err
 		}
 		for _, r := range resp.Results {
-			outcomes = append(outcomes, fault.FromCode(r.ErrorCode, r.ErrorMessage))
+			outcomes = append(outcomes, operr.FromCode(r.ErrorCode, r.ErrorMessage))
 		}
 		return outcomes, nil
 	})
@@ -109,9 +109,9 @@ func (c Client) DeleteACLs(ctx context.Context, bindings []acl.Binding) []error 
 			return nil, err
 		}
 		for _, r := range resp.Results {
-			outcome := fault.FromCode(r.ErrorCode, r.ErrorMessage)
+			outcome := operr.FromCode(r.ErrorCode, r.ErrorMessage)
 			for _, m := range r.MatchingACLs {
-				outcome = cmp.Or(outcome, fault.FromCode(m.ErrorCode, m.ErrorMessage))
+				outcome = cmp.Or(outcome, operr.FromCode(m.ErrorCode, m.ErrorMessage))
 			}
 			outcomes = append(outcomes, outcome)
 		}
@@ -124,7 +124,7 @@ func sendACLsInChunks(bindings []acl.Binding, send func([]acl.Binding) ([]error,
 	for chunk := range slices.Chunk(bindings, aclsPerRequest) {
 		outcomes, err := send(chunk)
 		if len(outcomes) != len(chunk) {
-			outcomes = slices.Repeat([]error{cmp.Or(err, fault.ErrNoResult)}, len(chunk))
+			outcomes = slices.Repeat([]error{cmp.Or(err, operr.ErrNoResult)}, len(chunk))
 		}
 		all = append(all, outcomes...)
 	}

@@ -49,7 +49,7 @@ func (r ACLReplacement) sets() (before, after *acl.Set) {
 }
 
 // LocksOut reports whether the caller can manage ACLs now, and cannot afterwards.
-func (r ACLReplacement) LocksOut(caller *private.Caller) bool {
+func (r ACLReplacement) LocksOut(caller *kctlmsg.Caller) bool {
 	if caller == nil || caller.SuperUser {
 		return false
 	}
@@ -85,7 +85,7 @@ func (r ACLReplacement) Admins() (before, after []string) {
 
 // NeededBy returns the removed ACLs without which the caller loses a permission to manage something.
 // They may be those of its groups or of User:*. Reading and writing records do not count.
-func (r ACLReplacement) NeededBy(caller *private.Caller) (needed []acl.Binding) {
+func (r ACLReplacement) NeededBy(caller *kctlmsg.Caller) (needed []acl.Binding) {
 	_, after := r.sets()
 	managing := []acl.Operation{acl.Create, acl.Alter, acl.Describe, acl.AlterConfigs, acl.DescribeConfigs}
 	for _, b := range r.Remove {
@@ -104,7 +104,7 @@ func (r ACLReplacement) NeededBy(caller *private.Caller) (needed []acl.Binding) 
 }
 
 // Risks names the effects that no single ACL shows. caller is nil if it is unknown.
-func (r ACLReplacement) Risks(caller *private.Caller) (lines []string) {
+func (r ACLReplacement) Risks(caller *kctlmsg.Caller) (lines []string) {
 	ofCluster := func(b acl.Binding) bool { return b.Type == acl.Cluster }
 	switch {
 	case caller == nil && slices.ContainsFunc(slices.Concat(r.Add, r.Remove), ofCluster):
@@ -117,7 +117,7 @@ func (r ACLReplacement) Risks(caller *private.Caller) (lines []string) {
 }
 
 // openedResources names the resources that are open to everybody once they have lost their last ACL.
-func (r ACLReplacement) openedResources(caller *private.Caller) (lines []string) {
+func (r ACLReplacement) openedResources(caller *kctlmsg.Caller) (lines []string) {
 	if caller == nil || !caller.AllowIfNoACL {
 		return nil
 	}
@@ -182,8 +182,8 @@ func requestWithin(b, other acl.Binding) acl.Request {
 }
 
 // Caller returns who the authorizer takes this client for, or nil if the broker does not tell.
-func (c Client) Caller(ctx context.Context) *private.Caller {
-	d, err := private.CheckACL.Call(ctx, Optional(c.Kafka), private.CheckACLRequest{
+func (c Client) Caller(ctx context.Context) *kctlmsg.Caller {
+	d, err := kctlmsg.CheckACL.Call(ctx, Optional(c.Kafka), kctlmsg.CheckACLRequest{
 		Principal: acl.Everyone, Operation: int8(acl.Alter), ResourceType: int8(acl.Cluster), Resource: acl.ClusterName,
 	})
 	if cmp.Or(err, d.Err()) != nil {

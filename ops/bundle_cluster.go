@@ -47,7 +47,7 @@ func (c Client) BundleCluster(ctx context.Context, b *Bundle, s *health.Snapshot
 
 // plainText matches the names of the settings whose text values a bundle may show. The value of any
 // other setting may be a URL with a password, a user's name, or a secret under the wrong name.
-var plainText = pattern.New(`^((advertised\.)?listeners|listener\.security\.protocol\.map|log\.dirs?|` +
+var plainText = lazyregexp.New(`^((advertised\.)?listeners|listener\.security\.protocol\.map|log\.dirs?|` +
 	`broker\.rack|.*(cleanup\.policy|compression\.type|timestamp\.type|ssl\.client\.auth|` +
 	`sasl\.enabled\.mechanisms|throttled\.replicas)|` +
 	`karst\.(data|join|durability|record\.validation|disk\.reserve|memory\.limit|cluster\.tls|` +

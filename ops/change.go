@@ -116,10 +116,10 @@ func (p partialError) Unwrap() error { return p.error }
 // rejected. It only warns if the change can succeed for the others.
 func (c Client) PrecheckResult(items int, rejections []error) error {
 	if len(rejections) == items {
-		return fault.Join(rejections...)
+		return operr.Join(rejections...)
 	}
 	for _, err := range rejections {
-		c.Warn("%s", fault.Text(err))
+		c.Warn("%s", operr.Text(err))
 	}
 	return nil
 }

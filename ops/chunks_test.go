@@ -59,9 +59,9 @@ func TestFailedChunkIsReportedOnce(t *testing.T) {
 	if parts, _ := errors.AsType[*kadm.ShardErrors](failure); len(got) != 15_000 || len(parts.Errs) != 1 {
 		t.Fatalf("%d results, %v", len(got), failure)
 	}
-	text := fault.Text(fault.ForEach(names, func(name string) error {
+	text := operr.Text(operr.ForEach(names, func(name string) error {
 		own, found := got[name]
-		return fault.Wrap(name, fault.ItemError(found, own, failure))
+		return operr.Wrap(name, operr.ItemError(found, own, failure))
 	}))
 	if strings.Count(text, "EOF") != 1 || !strings.Contains(text, "and 4999 more") || !strings.HasPrefix(text, "4 errors") {
 		t.Errorf("%.1000s", text)

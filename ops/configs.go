@@ -122,8 +122,8 @@ func (c Client) ConfigRows(ctx context.Context, r Resource, keys []string) ([]Co
 			return nil, err
 		}
 		if !slices.Contains(ids, int32(id)) {
-			return nil, &fault.Error{
-				Kind: fault.NotFound, Text: fmt.Sprintf("broker %d is not a live broker; the live brokers are %s",
+			return nil, &operr.Error{
+				Kind: operr.NotFound, Text: fmt.Sprintf("broker %d is not a live broker; the live brokers are %s",
 					id, humanize.IDs(ids)),
 			}
 		}
@@ -140,7 +140,7 @@ func (c Client) ConfigRows(ctx context.Context, r Resource, keys []string) ([]Co
 	}
 	out, err := ConfigRowsOf(resp)
 	if err != nil {
-		return nil, fault.Wrap(r.String(), err)
+		return nil, operr.Wrap(r.String(), err)
 	}
 	out = append(out, unsetThrottles(r, keys, out)...)
 	slices.SortFunc(out, func(a, b ConfigRow) int { return strings.Compare(a.Key, b.Key) })
@@ -166,7 +166,7 @@ func unsetThrottles(r Resource, keys []string, rows []ConfigRow) (unset []Config
 func ConfigRowsOf(resp *kmsg.DescribeConfigsResponse) ([]ConfigRow, error) {
 	var out []ConfigRow
 	for _, res := range resp.Resources {
-		if err := fault.FromCode(res.ErrorCode, res.ErrorMessage); err != nil {
+		if err := operr.FromCode(res.ErrorCode, res.ErrorMessage); err != nil {
 			return nil, err
 		}
 		for _, c := range res.Configs {

@@ -110,7 +110,7 @@ func formatDuration(ms int64) (words string, exact bool) {
 }
 
 // durationTerm matches a number with a unit of time that is spelled out.
-var durationTerm = pattern.New(`(?i)([\d.]+) *(millisecond|second|minute|hour|day|week|year)s?\b *`)
+var durationTerm = lazyregexp.New(`(?i)([\d.]+) *(millisecond|second|minute|hour|day|week|year)s?\b *`)
 
 // ConfigText converts a value that a user has typed, such as 7d, "2 weeks" or "forever", to the
 // text that Kafka's brokers accept. Unlike Canonical, it keeps the digits of a decimal number, as

@@ -103,8 +103,8 @@ func (c Client) RunHealthChecks(ctx context.Context, cluster health.Cluster) (he
 // GapOf describes what could not be gathered because a request failed.
 func GapOf(what string, err error) health.DataGap {
 	return health.DataGap{
-		What: what, Why: strings.ReplaceAll(fault.Text(err), "\n", "; "),
-		Excused: fault.IsDenied(err) || fault.IsUnsupported(err),
+		What: what, Why: strings.ReplaceAll(operr.Text(err), "\n", "; "),
+		Excused: operr.IsDenied(err) || operr.IsUnsupported(err),
 	}
 }
 
@@ -114,7 +114,7 @@ type topicFailures map[int16][]string // by error code
 
 func (f topicFailures) gaps(what string) (gaps []health.DataGap) {
 	for _, code := range slices.Sorted(maps.Keys(f)) {
-		gap := GapOf(what+" of "+humanize.Count(len(f[code]), "topic"), fault.Wrap(f[code][0], kerr.ErrorForCode(code)))
+		gap := GapOf(what+" of "+humanize.Count(len(f[code]), "topic"), operr.Wrap(f[code][0], kerr.ErrorForCode(code)))
 		gap.Names = []health.Resource{{Type: acl.Topic, Name: f[code][0]}}
 		gaps = append(gaps, gap)
 	}
@@ -139,7 +139,7 @@ func (c Client) Recheck(ctx context.Context, s *health.Snapshot, checks []health
 	}
 	var cluster health.Cluster
 	var err error
-	if !tick.Sleep(ctx.Done(), delay) {
+	if !timeutil.Sleep(ctx.Done(), delay) {
 		err = ctx.Err()
 	} else if len(s.Nodes) > 0 {
 		cluster, err = c.Survey(ctx)
@@ -261,7 +261,7 @@ func (c Client) gatherReassignments(ctx context.Context, s *health.Snapshot) {
 	defer cancel()
 	resp, err := kmsg.NewPtrListPartitionReassignmentsRequest().RequestWith(ctx, c.preferController(s))
 	if err == nil {
-		err = fault.FromCode(resp.ErrorCode, resp.ErrorMessage)
+		err = operr.FromCode(resp.ErrorCode, resp.ErrorMessage)
 	}
 	if err != nil {
 		s.Gaps = append(s.Gaps, GapOf("running moves", err))
@@ -330,14 +330,14 @@ func (c Client) gatherDisks(ctx context.Context, s *health.Snapshot) {
 
 func (c Client) gatherLogs(ctx context.Context, s *health.Snapshot) {
 	ids := responsiveBrokers(s)
-	responses, errs := queryEach(ctx, ids, func(ctx context.Context, id int32) (private.DescribeLogsResponse, error) {
-		logs, err := private.DescribeLogs.Call(ctx, c.Kafka.Broker(int(id)), private.Empty{})
+	responses, errs := queryEach(ctx, ids, func(ctx context.Context, id int32) (kctlmsg.DescribeLogsResponse, error) {
+		logs, err := kctlmsg.DescribeLogs.Call(ctx, c.Kafka.Broker(int(id)), kctlmsg.Empty{})
 		return logs, cmp.Or(err, logs.Err())
 	})
 	s.Silent = map[int32]string{}
 	for i, id := range ids {
 		if errs[i] != nil {
-			s.Silent[id] = fault.Text(errs[i])
+			s.Silent[id] = operr.Text(errs[i])
 			continue
 		}
 		s.Logs = append(s.Logs, responses[i])
@@ -353,7 +353,7 @@ func (c Client) gatherLogs(ctx context.Context, s *health.Snapshot) {
 func (c Client) gatherMirrors(ctx context.Context, s *health.Snapshot) {
 	ctx, cancel := context.WithTimeout(ctx, 2*ResponseTimeout) // the broker waits for others
 	defer cancel()
-	status, err := private.DescribeMirrors.Call(ctx, c.preferController(s), private.MirrorsRequest{})
+	status, err := kctlmsg.DescribeMirrors.Call(ctx, c.preferController(s), kctlmsg.MirrorsRequest{})
 	if err = cmp.Or(err, status.Err()); err != nil {
 		s.Gaps = append(s.Gaps, GapOf("mirrors", err))
 	}
@@ -369,10 +369,10 @@ func (c Client) gatherMirrors(ctx context.Context, s *health.Snapshot) {
 func gatherGroups(ctx context.Context, c Client, s *health.Snapshot) {
 	ctx, cancel := context.WithTimeout(ctx, 2*ResponseTimeout) // the broker waits for others
 	defer cancel()
-	q := private.LagsRequest{Progress: true, ProblemsOnly: true}
-	lags, err := private.GroupLags.Call(ctx, c.preferController(s), q)
-	if lags.Partial && tick.Sleep(ctx.Done(), health.SettleTime) { // a coordinator that loads for a moment is no finding
-		lags, err = private.GroupLags.Call(ctx, c.preferController(s), q)
+	q := kctlmsg.LagsRequest{Progress: true, ProblemsOnly: true}
+	lags, err := kctlmsg.GroupLags.Call(ctx, c.preferController(s), q)
+	if lags.Partial && timeutil.Sleep(ctx.Done(), health.SettleTime) { // a coordinator that loads for a moment is no finding
+		lags, err = kctlmsg.GroupLags.Call(ctx, c.preferController(s), q)
 	}
 	s.Groups, s.UnsureGroups = lags.Progress, lags.Unsure
 	s.GroupsLeftOut, s.LiveGroupsLeftOut = lags.LeftOut, lags.LiveLeftOut

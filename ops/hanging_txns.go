@@ -21,19 +21,19 @@ import (
 // it is sure of. Karst's leaders search their own partitions. Apache Kafka cannot, and no broker
 // does so for a user who may not describe the cluster; in those cases Hanging searches with Kafka's
 // requests.
-func (c Client) FindHangingTxns(ctx context.Context, topics kadm.TopicDetails) ([]private.OpenTxn, error) {
+func (c Client) FindHangingTxns(ctx context.Context, topics kadm.TopicDetails) ([]kctlmsg.OpenTxn, error) {
 	first, err := c.searchHangingOnce(ctx, topics)
 	if len(first) == 0 {
 		return nil, err
 	}
-	if !tick.Sleep(ctx.Done(), health.SettleTime) { // after a start, a coordinator writes lost markers again
+	if !timeutil.Sleep(ctx.Done(), health.SettleTime) { // after a start, a coordinator writes lost markers again
 		return first, err
 	}
 	second, err := c.searchHangingOnce(ctx, topics)
 	return health.StillHanging(first, second), err
 }
 
-func (c Client) searchHangingOnce(ctx context.Context, topics kadm.TopicDetails) ([]private.OpenTxn, error) {
+func (c Client) searchHangingOnce(ctx context.Context, topics kadm.TopicDetails) ([]kctlmsg.OpenTxn, error) {
 	led := map[int32]kadm.TopicsSet{}
 	var errs []error
 	for _, t := range topics.Sorted() {
@@ -45,11 +45,11 @@ func (c Client) searchHangingOnce(ctx context.Context, topics kadm.TopicDetails)
 		}
 	}
 	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(led)), func(id int32) bool { return id < 0 })
-	reports, _ := queryEach(ctx, ids, func(ctx context.Context, id int32) (private.DescribeLogsResponse, error) {
-		return private.DescribeLogs.Call(ctx, Optional(c.Kafka.Broker(int(id))), private.Empty{})
+	reports, _ := queryEach(ctx, ids, func(ctx context.Context, id int32) (kctlmsg.DescribeLogsResponse, error) {
+		return kctlmsg.DescribeLogs.Call(ctx, Optional(c.Kafka.Broker(int(id))), kctlmsg.Empty{})
 	})
 	found, err := c.findRemainingHanging(ctx, led, reports)
-	found = slices.DeleteFunc(found, func(t private.OpenTxn) bool { return !topics.Has(t.Topic) })
+	found = slices.DeleteFunc(found, func(t kctlmsg.OpenTxn) bool { return !topics.Has(t.Topic) })
 	return found, errors.Join(append(errs, err)...)
 }
 
@@ -64,7 +64,7 @@ func addToLeader(led map[int32]kadm.TopicsSet, leader int32, topic string, parti
 func (c Client) gatherHanging(ctx context.Context, s *health.Snapshot) {
 	led := map[int32]kadm.TopicsSet{}
 	ids := slices.DeleteFunc(responsiveBrokers(s), func(id int32) bool {
-		return slices.ContainsFunc(s.Logs, func(l private.DescribeLogsResponse) bool { return l.Broker == id && l.TxnsSearched })
+		return slices.ContainsFunc(s.Logs, func(l kctlmsg.DescribeLogsResponse) bool { return l.Broker == id && l.TxnsSearched })
 	})
 	for _, t := range s.Topics {
 		for _, p := range t.Partitions {
@@ -86,8 +86,8 @@ func (c Client) gatherHanging(ctx context.Context, s *health.Snapshot) {
 // findRemainingHanging returns the hanging transactions that the leaders have found themselves, and
 // searches the remaining partitions with Kafka's requests.
 func (c Client) findRemainingHanging(ctx context.Context, led map[int32]kadm.TopicsSet,
-	reports []private.DescribeLogsResponse,
-) (found []private.OpenTxn, err error) {
+	reports []kctlmsg.DescribeLogsResponse,
+) (found []kctlmsg.OpenTxn, err error) {
 	for _, r := range reports {
 		if r.TxnsSearched {
 			found = append(found, r.Hanging...)
@@ -99,11 +99,11 @@ func (c Client) findRemainingHanging(ctx context.Context, led map[int32]kadm.Top
 		set.Each(func(topic string, partition int32) { rest.Add(topic, partition) })
 	}
 	if len(rest) > 0 {
-		var more []private.OpenTxn
+		var more []kctlmsg.OpenTxn
 		more, err = c.searchByRequests(ctx).Run(rest)
 		found = append(found, more...)
 	}
-	slices.SortFunc(found, func(a, b private.OpenTxn) int {
+	slices.SortFunc(found, func(a, b kctlmsg.OpenTxn) int {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Start, b.Start))
 	})
 	return found, err
@@ -115,13 +115,13 @@ type HangingSearch struct {
 	// Producers is as Client.Producers.
 	Producers func(kadm.TopicsSet) ([]kadm.DescribedProducer, error)
 	// QueryCoordinators returns the transactions with their Coordinator set.
-	QueryCoordinators func([]private.OpenTxn) ([]private.OpenTxn, error)
+	QueryCoordinators func([]kctlmsg.OpenTxn) ([]kctlmsg.OpenTxn, error)
 }
 
 func (c Client) searchByRequests(ctx context.Context) HangingSearch {
 	return HangingSearch{
 		Producers: func(set kadm.TopicsSet) ([]kadm.DescribedProducer, error) { return c.Producers(ctx, set) },
-		QueryCoordinators: func(open []private.OpenTxn) ([]private.OpenTxn, error) {
+		QueryCoordinators: func(open []kctlmsg.OpenTxn) ([]kctlmsg.OpenTxn, error) {
 			return open, queryCoordinators(ctx, kadm.NewClient(c.Kafka), open)
 		},
 	}
@@ -129,7 +129,7 @@ func (c Client) searchByRequests(ctx context.Context) HangingSearch {
 
 // Run returns the hanging transactions. It reads producers and coordinators in the order that
 // health.IsHanging requires.
-func (s HangingSearch) Run(partitions kadm.TopicsSet) ([]private.OpenTxn, error) {
+func (s HangingSearch) Run(partitions kadm.TopicsSet) ([]kctlmsg.OpenTxn, error) {
 	open, incomplete := s.openTransactions(partitions)
 	if len(open) == 0 {
 		return nil, incomplete
@@ -139,7 +139,7 @@ func (s HangingSearch) Run(partitions kadm.TopicsSet) ([]private.OpenTxn, error)
 		return nil, err
 	}
 	var again kadm.TopicsSet
-	open = slices.DeleteFunc(open, func(t private.OpenTxn) bool { return !health.IsHanging(t) })
+	open = slices.DeleteFunc(open, func(t kctlmsg.OpenTxn) bool { return !health.IsHanging(t) })
 	for _, t := range open {
 		again.Add(t.Topic, t.Partition)
 	}
@@ -150,7 +150,7 @@ func (s HangingSearch) Run(partitions kadm.TopicsSet) ([]private.OpenTxn, error)
 	return health.StillHanging(still, open), cmp.Or(incomplete, err)
 }
 
-func (s HangingSearch) openTransactions(partitions kadm.TopicsSet) (open []private.OpenTxn, err error) {
+func (s HangingSearch) openTransactions(partitions kadm.TopicsSet) (open []kctlmsg.OpenTxn, err error) {
 	producers, err := s.Producers(partitions)
 	for _, p := range producers {
 		if p.CurrentTxnStartOffset >= 0 {
@@ -161,8 +161,8 @@ func (s HangingSearch) openTransactions(partitions kadm.TopicsSet) (open []priva
 }
 
 // OpenTxnOf is the transaction that a producer has open in its partition.
-func OpenTxnOf(p kadm.DescribedProducer) private.OpenTxn {
-	return private.OpenTxn{
+func OpenTxnOf(p kadm.DescribedProducer) kctlmsg.OpenTxn {
+	return kctlmsg.OpenTxn{
 		Topic: p.Topic, Partition: p.Partition, ProducerID: p.ProducerID, Epoch: p.ProducerEpoch,
 		Start: p.CurrentTxnStartOffset,
 	}
@@ -188,7 +188,7 @@ func (c Client) Producers(ctx context.Context, partitions kadm.TopicsSet) ([]kad
 const probeID = "kctl-find-hanging-probe"
 
 // queryCoordinators sets the Coordinator of each open transaction.
-func queryCoordinators(ctx context.Context, adm *kadm.Client, open []private.OpenTxn) error {
+func queryCoordinators(ctx context.Context, adm *kadm.Client, open []kctlmsg.OpenTxn) error {
 	var producers []int64
 	for _, t := range open {
 		producers = append(producers, t.ProducerID)
@@ -218,7 +218,7 @@ func queryCoordinators(ctx context.Context, adm *kadm.Client, open []private.Ope
 	}
 	for i, t := range open {
 		if d, ok := known[t.ProducerID]; ok {
-			open[i].Coordinator = &private.CoordinatorTxnState{
+			open[i].Coordinator = &kctlmsg.CoordinatorTxnState{
 				State: d.State, Epoch: d.ProducerEpoch, Includes: d.Topics.Lookup(t.Topic, t.Partition), Version: -1,
 			}
 		}

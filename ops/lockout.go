@@ -27,7 +27,7 @@ type AccessChange struct {
 //
 // self returns the caller, or nil. It is called only without an authorizer, because brokers then do
 // not report who the caller is. With Apache Kafka's authorizer, no lockout is detected.
-func (c Client) ConfirmLockout(ctx context.Context, ch *Change, change AccessChange, self func() *private.Caller,
+func (c Client) ConfirmLockout(ctx context.Context, ch *Change, change AccessChange, self func() *kctlmsg.Caller,
 ) string {
 	lockout := c.findLockout(ctx, change, self)
 	if lockout == "" {
@@ -41,7 +41,7 @@ func (c Client) ConfirmLockout(ctx context.Context, ch *Change, change AccessCha
 	return lockout
 }
 
-func (c Client) findLockout(ctx context.Context, change AccessChange, self func() *private.Caller) string {
+func (c Client) findLockout(ctx context.Context, change AccessChange, self func() *kctlmsg.Caller) string {
 	ofCluster := func(b acl.Binding) bool { return b.Type == acl.Cluster }
 	if len(change.DeletedUsers) == 0 && !slices.ContainsFunc(slices.Concat(change.Add, change.Remove), ofCluster) {
 		return ""
@@ -66,7 +66,7 @@ func (c Client) findLockout(ctx context.Context, change AccessChange, self func(
 	}
 	users, _ := c.Users(ctx) // an unknown user does not count as a remaining administrator
 	for name := range users {
-		a.methods["User:"+name] = []string{private.AuthByPassword}
+		a.methods["User:"+name] = []string{kctlmsg.AuthByPassword}
 	}
 	ctx, cancel := c.withShortTimeout(ctx)
 	defer cancel()
@@ -97,7 +97,7 @@ func (c Client) configuredSuperUsers(ctx context.Context) (principals []string) 
 type adminAccess struct {
 	AccessChange
 	acls       ACLs // of the cluster resource
-	caller     *private.Caller
+	caller     *kctlmsg.Caller
 	superUsers []string
 	methods    map[string][]string // how each principal can authenticate
 }
@@ -119,13 +119,13 @@ func (a adminAccess) lockout() string {
 	var lost, possible []string
 	for _, p := range slices.Compact(slices.Sorted(slices.Values(candidates))) {
 		name, methods := strings.TrimPrefix(p, "User:"), slices.Clone(a.methods[p])
-		exists := p == a.caller.Principal || slices.ContainsFunc(methods, private.ImpliesUserExists)
+		exists := p == a.caller.Principal || slices.ContainsFunc(methods, kctlmsg.ImpliesUserExists)
 		if exists && a.administers(before, p) {
 			lost = append(lost, p)
 		}
 		if slices.Contains(a.DeletedUsers, name) {
-			methods = slices.DeleteFunc(methods, func(kind string) bool { return kind == private.AuthByPassword })
-			exists = slices.ContainsFunc(methods, private.ImpliesUserExists)
+			methods = slices.DeleteFunc(methods, func(kind string) bool { return kind == kctlmsg.AuthByPassword })
+			exists = slices.ContainsFunc(methods, kctlmsg.ImpliesUserExists)
 		}
 		switch {
 		case !a.administers(after, p):

@@ -41,9 +41,9 @@ func TestLockoutIsDetectedWhenTheLastAdministratorLosesAccess(t *testing.T) {
 	} {
 		got := adminAccess{
 			AccessChange: c.change, acls: ACLs{own: true, c.other: true}, superUsers: c.superUsers,
-			caller: &private.Caller{Principal: "User:root"},
+			caller: &kctlmsg.Caller{Principal: "User:root"},
 			methods: map[string][]string{
-				"User:root": {private.AuthByPassword}, "User:bob": {private.AuthByPassword}, "User:gone": {},
+				"User:root": {kctlmsg.AuthByPassword}, "User:bob": {kctlmsg.AuthByPassword}, "User:gone": {},
 			},
 		}.lockout()
 		if (got == "") != (c.want == open) || !strings.HasSuffix(got, c.want) {

@@ -11,12 +11,12 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Directories returns a broker's log directories for private.Disks, given its DescribeLogDirs
+// Directories returns a broker's log directories for kctlmsg.Disks, given its DescribeLogDirs
 // response. That response does not say which directories share a file system, so a broker with
 // several is also asked by Karst's own request. If that fails, the result comes from the response
 // alone.
 func (c Client) Directories(ctx context.Context, id int32, described *kmsg.DescribeLogDirsResponse,
-) []private.LogDir {
+) []kctlmsg.LogDir {
 	if len(described.Dirs) > 1 {
 		if dirs := c.configuredDirs(ctx, id); len(dirs) == len(described.Dirs) {
 			for i, d := range described.Dirs {
@@ -25,9 +25,9 @@ func (c Client) Directories(ctx context.Context, id int32, described *kmsg.Descr
 			return dirs
 		}
 	}
-	dirs := make([]private.LogDir, len(described.Dirs))
+	dirs := make([]kctlmsg.LogDir, len(described.Dirs))
 	for i, d := range described.Dirs {
-		dirs[i] = private.LogDir{Path: d.Dir, Total: d.TotalBytes, Usable: d.UsableBytes}
+		dirs[i] = kctlmsg.LogDir{Path: d.Dir, Total: d.TotalBytes, Usable: d.UsableBytes}
 		if err := kerr.ErrorForCode(d.ErrorCode); err != nil {
 			dirs[i].Error = err.Error()
 		}
@@ -37,10 +37,10 @@ func (c Client) Directories(ctx context.Context, id int32, described *kmsg.Descr
 
 // configuredDirs returns a broker's log directories in the order of DescribeLogDirs, but with the
 // paths of its log.dirs, which may be relative. It returns none if the broker does not tell.
-func (c Client) configuredDirs(ctx context.Context, id int32) []private.LogDir {
+func (c Client) configuredDirs(ctx context.Context, id int32) []kctlmsg.LogDir {
 	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 	defer cancel()
-	node, _ := private.DescribeNode.Call(ctx, c.Kafka.Broker(int(id)), private.Empty{})
+	node, _ := kctlmsg.DescribeNode.Call(ctx, c.Kafka.Broker(int(id)), kctlmsg.Empty{})
 	return node.Dirs
 }
 
@@ -50,7 +50,7 @@ func (c Client) DescribedPath(ctx context.Context, id int32, dir string) string 
 	if path.IsAbs(dir) {
 		return dir
 	}
-	i := slices.IndexFunc(c.configuredDirs(ctx, id), func(d private.LogDir) bool {
+	i := slices.IndexFunc(c.configuredDirs(ctx, id), func(d kctlmsg.LogDir) bool {
 		return path.Clean(d.Path) == path.Clean(dir)
 	})
 	req := kmsg.DescribeLogDirsRequest{Topics: []kmsg.DescribeLogDirsRequestTopic{}}

@@ -59,9 +59,9 @@ func (o optional) Request(ctx context.Context, req kmsg.Request) (kmsg.Response,
 // apiKeys.
 func (o optional) needsCluster(ctx context.Context, key int16) bool {
 	switch key {
-	case private.DescribeGroups.Key(), private.GroupLags.Key(), private.DescribeProducerStats.Key():
+	case kctlmsg.DescribeGroups.Key(), kctlmsg.GroupLags.Key(), kctlmsg.DescribeProducerStats.Key():
 		keys, _ := apiKeys(ctx, o.to) // after an error, the request itself reports the cause
-		return slices.Contains(keys, key) && !slices.Contains(keys, private.DescribeTopics.Key())
+		return slices.Contains(keys, key) && !slices.Contains(keys, kctlmsg.DescribeTopics.Key())
 	}
 	return true
 }
@@ -156,7 +156,7 @@ func MissingPermission(op acl.Operation, t acl.ResourceType) error {
 	case acl.Group:
 		code, resource = kerr.GroupAuthorizationFailed, "group"
 	}
-	return fault.WithMessage(code, "this requires the "+op.String()+" permission on the "+resource)
+	return operr.WithMessage(code, "this requires the "+op.String()+" permission on the "+resource)
 }
 
 // DropHiddenGroups removes the groups that the user is known not to be allowed to describe, and

@@ -48,7 +48,7 @@ func LeaderSizes(ctx context.Context, c Client, topics []kmsg.MetadataResponseTo
 	})
 	sizes.Bytes, sizes.Partial = make(map[TopicPartition]int64, len(leaders)), map[string]bool{}
 	for i, id := range ids {
-		if fault.IsUnsupported(errs[i]) {
+		if operr.IsUnsupported(errs[i]) {
 			sizes.Denied = true
 		} else if errs[i] != nil {
 			sizes.Unresponsive = append(sizes.Unresponsive, id)
@@ -93,7 +93,7 @@ func (c Client) sizesInLogDirs(ctx context.Context, broker int32, topics []kmsg.
 func (c Client) sizesOfTopics(ctx context.Context, broker int32, topics []string,
 ) (replicas []replicaSize, first error) {
 	for _, some := range Chunks(topics, NameSize) {
-		a, err := c.describeTopics(ctx, broker, private.TopicsRequest{Topics: some})
+		a, err := c.describeTopics(ctx, broker, kctlmsg.TopicsRequest{Topics: some})
 		first = cmp.Or(first, err)
 		for _, t := range a.Topics {
 			for partition, bytes := range t.Sizes {

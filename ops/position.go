@@ -50,22 +50,22 @@ type Position struct {
 }
 
 // timeForm matches the beginning of an age with a unit, an ISO date or an HTTP date.
-var timeForm = pattern.New(`^(@|now$|-[\d.]+ *\pL|\d{4}-\d\d-|[A-Z][a-z]{2}, )`)
+var timeForm = lazyregexp.New(`^(@|now$|-[\d.]+ *\pL|\d{4}-\d\d-|[A-Z][a-z]{2}, )`)
 
 // IsTime reports whether a position is written as a time, valid or not. The @ is required only
 // before a number of milliseconds, which would otherwise be an offset.
 func IsTime(position string) bool { return timeForm().MatchString(position) }
 
 func ParsePosition(s string) (Position, error) {
-	bad := fault.Invalidf("invalid position %q: expected %s", s, PositionGrammar)
+	bad := operr.Invalidf("invalid position %q: expected %s", s, PositionGrammar)
 	switch {
 	case s == "start" || s == "beginning" || s == "earliest":
 		return Position{Kind: AtStart}, nil
 	case s == "end" || s == "latest":
 		return Position{Kind: AtEnd}, nil
 	case IsTime(s):
-		if _, err := timetext.Time(s, time.Now()); err != nil {
-			return Position{}, fault.Invalidf("%s", err)
+		if _, err := timeparse.Time(s, time.Now()); err != nil {
+			return Position{}, operr.Invalidf("%s", err)
 		}
 		return Position{Kind: atTime, time: strings.TrimPrefix(s, "@")}, nil
 	case strings.Contains(s, ":"):
@@ -178,7 +178,7 @@ func (c Client) logsNow(ctx context.Context, topics []string, isolation kgo.Isol
 		for _, p := range t.Partitions {
 			g := PartitionLog{TopicPartition: TopicPartition{*t.Topic, p.Partition}, Leader: p.Leader, Epoch: p.LeaderEpoch}
 			if p.Leader < 0 {
-				return nil, fault.Wrap(g.String(), kerr.LeaderNotAvailable)
+				return nil, operr.Wrap(g.String(), kerr.LeaderNotAvailable)
 			}
 			for _, side := range []struct {
 				from kadm.ListedOffsets
@@ -186,10 +186,10 @@ func (c Client) logsNow(ctx context.Context, topics []string, isolation kgo.Isol
 			}{{starts, &g.Start}, {ends, &g.End}} {
 				o, ok := side.from.Lookup(g.Topic, g.Partition)
 				if !ok {
-					return nil, fault.Wrap(g.String(), kerr.LeaderNotAvailable)
+					return nil, operr.Wrap(g.String(), kerr.LeaderNotAvailable)
 				}
 				if o.Err != nil {
-					return nil, fault.Wrap(g.String(), o.Err)
+					return nil, operr.Wrap(g.String(), o.Err)
 				}
 				*side.to = o.Offset
 			}
@@ -228,7 +228,7 @@ func (c Client) Resolve(ctx context.Context, p Position, logs []PartitionLog) (m
 	}
 	for n := range p.partitions {
 		if !slices.ContainsFunc(logs, func(g PartitionLog) bool { return g.Partition == n }) {
-			return nil, &fault.Error{Kind: fault.NotFound, Text: fmt.Sprintf("there is no partition %d", n)}
+			return nil, &operr.Error{Kind: operr.NotFound, Text: fmt.Sprintf("there is no partition %d", n)}
 		}
 	}
 	return out, nil
@@ -236,13 +236,13 @@ func (c Client) Resolve(ctx context.Context, p Position, logs []PartitionLog) (m
 
 // offsetsAt asks for the first offset at or after a time; a partition without one answers with its end.
 func (c Client) offsetsAt(ctx context.Context, text string, logs []PartitionLog) (map[TopicPartition]int64, error) {
-	at, err := timetext.Time(text, c.Now())
+	at, err := timeparse.Time(text, c.Now())
 	if err != nil {
-		return nil, fault.Invalidf("%s", err)
+		return nil, operr.Invalidf("%s", err)
 	}
 	ms := max(0, at.UnixMilli()) // negative numbers ask for the end, the start and the like
-	if timetext.MayBeSecondsOrYear(text) {
-		c.Warn(timetext.WrongUnitWarning, "@"+text)
+	if timeparse.MayBeSecondsOrYear(text) {
+		c.Warn(timeparse.WrongUnitWarning, "@"+text)
 	}
 	var topics []string
 	for _, g := range logs {
@@ -259,10 +259,10 @@ func (c Client) offsetsAt(ctx context.Context, text string, logs []PartitionLog)
 	for _, g := range logs {
 		o, ok := listed.Lookup(g.Topic, g.Partition)
 		if !ok {
-			return nil, fault.Wrap(g.String(), kerr.LeaderNotAvailable)
+			return nil, operr.Wrap(g.String(), kerr.LeaderNotAvailable)
 		}
 		if o.Err != nil {
-			return nil, fault.Wrap(g.String(), o.Err)
+			return nil, operr.Wrap(g.String(), o.Err)
 		}
 		out[g.TopicPartition] = min(o.Offset, g.End)
 		if o.Offset < 0 {
@@ -288,7 +288,7 @@ func SelectPartitions(logs []PartitionLog, wanted []int32) ([]PartitionLog, erro
 	kept := slices.DeleteFunc(slices.Clone(logs), func(g PartitionLog) bool { return !slices.Contains(wanted, g.Partition) })
 	for _, w := range wanted {
 		if !slices.ContainsFunc(kept, func(g PartitionLog) bool { return g.Partition == w }) {
-			return nil, &fault.Error{Kind: fault.NotFound, Text: fmt.Sprintf("there is no partition %d", w)}
+			return nil, &operr.Error{Kind: operr.NotFound, Text: fmt.Sprintf("there is no partition %d", w)}
 		}
 	}
 	return kept, nil

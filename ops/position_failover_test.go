@@ -21,7 +21,7 @@ func TestRequestsAreRetriedDuringALeaderChange(t *testing.T) {
 		err := retryFailover(t.Context(), time.Minute, func() error {
 			if asked++; asked < 5 {
 				killed := &kadm.ShardErrors{Errs: []kadm.ShardError{{Err: &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}}}}
-				return fault.Wrap("out-0",
+				return operr.Wrap("out-0",
 					[]error{kerr.OffsetNotAvailable, kerr.LeaderNotAvailable, kerr.NotLeaderForPartition, killed}[asked%4])
 			}
 			return nil

@@ -27,14 +27,14 @@ func UnlessQuorumLost(ctx context.Context, c Client, what string, ask func(conte
 	lost := make(chan error, 1)
 	go func() { // its result is received below
 		defer close(lost)
-		for tick.Sleep(ctx.Done(), quorumCheckInterval) {
+		for timeutil.Sleep(ctx.Done(), quorumCheckInterval) {
 			sn, err := c.Optionally().Survey(ctx)
 			if err != nil || ctx.Err() != nil {
 				return // Apache Kafka, or the user may not ask
 			}
 			if voters := len(sn.Voters()); sn.Controller < 0 && voters > 0 && 2*sn.LiveVoters() <= voters {
-				lost <- &fault.Error{
-					Kind: fault.Timeout, Advice: "`kctl cluster health` shows which brokers to start",
+				lost <- &operr.Error{
+					Kind: operr.Timeout, Advice: "`kctl cluster health` shows which brokers to start",
 					Text: fmt.Sprintf("%s unavailable: the cluster has no controller (%d of %d voters responded)",
 						what, sn.LiveVoters(), voters),
 				}

@@ -75,7 +75,7 @@ func describeQuotas(ctx context.Context, from kmsg.Requestor, filter QuotaEntity
 		quotas = append(quotas, q)
 	}
 	slices.SortFunc(quotas, func(a, b Quota) int { return cmp.Compare(a.Entity.String(), b.Entity.String()) })
-	return quotas, fault.FromCode(resp.ErrorCode, resp.ErrorMessage)
+	return quotas, operr.FromCode(resp.ErrorCode, resp.ErrorMessage)
 }
 
 // QuotaOf returns the limits that are set for exactly this entity.
@@ -106,9 +106,9 @@ func (c Client) AlterQuota(ctx context.Context, q Quota, validateOnly bool) erro
 	req.Entries, req.ValidateOnly = append(req.Entries, entry), validateOnly
 	resp, err := req.RequestWith(ctx, c.Kafka)
 	if err != nil || len(resp.Entries) == 0 {
-		return cmp.Or(err, fault.ErrNoResult)
+		return cmp.Or(err, operr.ErrNoResult)
 	}
-	return fault.FromCode(resp.Entries[0].ErrorCode, resp.Entries[0].ErrorMessage)
+	return operr.FromCode(resp.Entries[0].ErrorCode, resp.Entries[0].ErrorMessage)
 }
 
 // WaitForQuota waits until every broker shows a change that AlterQuota made.
@@ -146,8 +146,8 @@ func (c Client) QuotaRemoval(ctx context.Context, e QuotaEntity, keys ...string)
 	limits, err := c.QuotaOf(ctx, e)
 	maps.DeleteFunc(limits, func(key string, _ float64) bool { return len(keys) > 0 && !slices.Contains(keys, key) })
 	if err == nil && len(limits) == 0 {
-		err = &fault.Error{
-			Kind: fault.NotFound, Text: e.String() + " has no such quota", Advice: "`kctl quota list` shows the " +
+		err = &operr.Error{
+			Kind: operr.NotFound, Text: e.String() + " has no such quota", Advice: "`kctl quota list` shows the " +
 				"existing quotas",
 		}
 	}

@@ -25,7 +25,7 @@ func QuotaKey(name string) (string, error) {
 			return key, nil
 		}
 	}
-	return "", fault.Invalidf("unknown quota %q; expected one of %s",
+	return "", operr.Invalidf("unknown quota %q; expected one of %s",
 		name, strings.Join(slices.Sorted(maps.Keys(quotaKeys)), ", "))
 }
 
@@ -43,7 +43,7 @@ func ParseQuota(key, text string) (float64, error) {
 		limit = math.Round(cmp.Or(rate.BytesPerSecond, limit))
 	}
 	if err != nil || limit <= 0 {
-		return 0, fault.Invalidf("%s=%s: expected a limit greater than 0, such as %s", key, text, FormatQuota(key, 100))
+		return 0, operr.Invalidf("%s=%s: expected a limit greater than 0, such as %s", key, text, FormatQuota(key, 100))
 	}
 	return limit, nil
 }

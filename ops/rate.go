@@ -23,7 +23,7 @@ func ParseRate(s string) (Rate, error) {
 	size, _, isSize := humanize.ParseSize(amount)
 	switch {
 	case seconds == 0 || err != nil || n <= 0 || unit != "" && !isSize:
-		return Rate{}, fault.Invalidf("invalid rate %q: expected a value such as 100/s, 10MiB/s or max", s)
+		return Rate{}, operr.Invalidf("invalid rate %q: expected a value such as 100/s, 10MiB/s or max", s)
 	case unit == "":
 		return Rate{RecordsPerSecond: n / seconds}, nil
 	}

@@ -20,7 +20,7 @@ func (a Retry) Do(ctx context.Context, f func() error) error {
 	if a.Timeout > 0 {
 		end = time.After(a.Timeout)
 	}
-	backoff := tick.Backoff{First: a.Backoff, Max: max(a.Backoff, a.maxBackoff)}
+	backoff := timeutil.Backoff{First: a.Backoff, Max: max(a.Backoff, a.maxBackoff)}
 	for n := 0; ; n++ {
 		err := f()
 		if err == nil || !a.Retriable(err) {

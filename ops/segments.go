@@ -22,7 +22,7 @@ func FreedBytes(ctx context.Context, c Client, topic string, starts map[int32]in
 // LeaderSegments returns the segments of some partitions of a topic. It leaves out those whose
 // leaders do not describe them.
 func LeaderSegments(ctx context.Context, c Client, topic string, wanted func(partition int32) bool,
-) map[int32]private.LogSegments {
+) map[int32]kctlmsg.LogSegments {
 	described, err := c.Topics(ctx, []string{topic}, true)
 	if err != nil || len(described) == 0 {
 		return nil
@@ -34,11 +34,11 @@ func LeaderSegments(ctx context.Context, c Client, topic string, wanted func(par
 		}
 	}
 	ids := slices.Compact(slices.Sorted(maps.Values(leaders)))
-	responses, _ := queryEach(ctx, ids, func(ctx context.Context, id int32) (private.Segments, error) {
+	responses, _ := queryEach(ctx, ids, func(ctx context.Context, id int32) (kctlmsg.Segments, error) {
 		leader := Optional(c.Kafka.Broker(int(id)))
-		return private.DescribeSegments.Call(ctx, leader, private.SegmentsRequest{Topic: topic})
+		return kctlmsg.DescribeSegments.Call(ctx, leader, kctlmsg.SegmentsRequest{Topic: topic})
 	})
-	logs := map[int32]private.LogSegments{}
+	logs := map[int32]kctlmsg.LogSegments{}
 	for i, a := range responses {
 		for _, l := range a.Logs {
 			if leader, ok := leaders[l.Partition]; ok && leader == ids[i] {
@@ -56,8 +56,8 @@ func gatherLargest(ctx context.Context, c Client, s *health.Snapshot, checks []h
 	if len(disks) == 0 {
 		return
 	}
-	responses, _ := queryEach(ctx, disks, func(ctx context.Context, d health.LowSpaceDisk) (private.Segments, error) {
-		return private.DescribeSegments.Call(ctx, c.Kafka.Broker(int(d.Broker)), private.SegmentsRequest{Dirs: d.Paths})
+	responses, _ := queryEach(ctx, disks, func(ctx context.Context, d health.LowSpaceDisk) (kctlmsg.Segments, error) {
+		return kctlmsg.DescribeSegments.Call(ctx, c.Kafka.Broker(int(d.Broker)), kctlmsg.SegmentsRequest{Dirs: d.Paths})
 	})
 	for i, a := range responses {
 		disks[i].Largest = a.Logs

@@ -43,7 +43,7 @@ func (c Client) Survey(ctx context.Context) (health.Cluster, error) {
 	if len(sv.sn.Nodes) == 0 {
 		return sv.sn, &NoResponseError{sv.errs}
 	}
-	slices.SortFunc(sv.sn.Brokers, func(a, b private.Broker) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortFunc(sv.sn.Brokers, func(a, b kctlmsg.Broker) int { return cmp.Compare(a.ID, b.ID) })
 	return sv.sn, nil
 }
 
@@ -68,8 +68,8 @@ type target struct {
 
 type surveyResponse struct {
 	from    target
-	node    private.Node
-	cluster private.Cluster
+	node    kctlmsg.Node
+	cluster kctlmsg.Cluster
 	err     error
 }
 
@@ -113,8 +113,8 @@ func (sv *survey) ask(ctx context.Context, to target) {
 		ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 		defer cancel()
 		a := surveyResponse{from: to}
-		if a.node, a.err = private.DescribeNode.Call(ctx, sv.c.RequestorFor(to.broker), private.Empty{}); a.err == nil {
-			a.cluster, a.err = private.DescribeCluster.Call(ctx, to.broker, private.Empty{})
+		if a.node, a.err = kctlmsg.DescribeNode.Call(ctx, sv.c.RequestorFor(to.broker), kctlmsg.Empty{}); a.err == nil {
+			a.cluster, a.err = kctlmsg.DescribeCluster.Call(ctx, to.broker, kctlmsg.Empty{})
 		}
 		sv.responses <- a
 	}()
@@ -171,7 +171,7 @@ func (sv *survey) addResponse(ctx context.Context, a surveyResponse) error {
 // clusters use the same ids, and must not be mistaken for its members. The answer of a broker that
 // was too busy has no cluster id.
 func (sv *survey) mergeResponses() {
-	sv.sn = health.Cluster{Nodes: map[int32]private.Node{}}
+	sv.sn = health.Cluster{Nodes: map[int32]kctlmsg.Node{}}
 	var contacts []health.ContactedBroker
 	for _, a := range sv.got {
 		if id := a.cluster.ClusterID; id != "" {
@@ -200,8 +200,8 @@ func (sv *survey) close() {
 
 // isNewerView prefers the higher Raft term, then the controller's own view, then a view with a
 // controller, then the higher applied index.
-func isNewerView(a, b private.Cluster) bool {
-	rank := func(c private.Cluster) int {
+func isNewerView(a, b kctlmsg.Cluster) bool {
+	rank := func(c kctlmsg.Cluster) int {
 		switch {
 		case c.Controller == c.RespondingBroker:
 			return 2

@@ -15,8 +15,8 @@ import (
 func TestSurveyDoesNotWaitForAFencedBroker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sv := &survey{asked: []string{"a", "b"}, responses: make(chan surveyResponse, 1), pending: 2}
-		sv.responses <- surveyResponse{node: private.Node{ID: 1}, cluster: private.Cluster{
-			ClusterID: "c", Controller: 1, Brokers: []private.Broker{{ID: 1, Addr: "a", State: "alive"}, {ID: 2, Addr: "b", State: "fenced"}},
+		sv.responses <- surveyResponse{node: kctlmsg.Node{ID: 1}, cluster: kctlmsg.Cluster{
+			ClusterID: "c", Controller: 1, Brokers: []kctlmsg.Broker{{ID: 1, Addr: "a", State: "alive"}, {ID: 2, Addr: "b", State: "fenced"}},
 		}}
 		timeout := time.AfterFunc(ResponseTimeout, func() { sv.responses <- surveyResponse{err: context.DeadlineExceeded} })
 		if err := sv.collectResponses(t.Context()); err != nil || !timeout.Stop() || sv.sn.CountInState("dead") != 1 {
@@ -29,8 +29,8 @@ func TestSurveyDoesNotWaitForAFencedBroker(t *testing.T) {
 func TestSurveyDescribesTheClusterOfTheFirstSeed(t *testing.T) {
 	sv := &survey{asked: []string{"a", "b"}}
 	for _, a := range []surveyResponse{
-		{from: target{addr: "b"}, node: private.Node{ID: 1, Version: "b"}, cluster: private.Cluster{ClusterID: "B", Term: 9}},
-		{from: target{addr: "a"}, node: private.Node{ID: 1, Version: "a"}, cluster: private.Cluster{ClusterID: "A"}},
+		{from: target{addr: "b"}, node: kctlmsg.Node{ID: 1, Version: "b"}, cluster: kctlmsg.Cluster{ClusterID: "B", Term: 9}},
+		{from: target{addr: "a"}, node: kctlmsg.Node{ID: 1, Version: "a"}, cluster: kctlmsg.Cluster{ClusterID: "A"}},
 	} {
 		if err := sv.addResponse(t.Context(), a); err != nil {
 			t.Fatal(err)

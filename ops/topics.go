@@ -53,7 +53,7 @@ func (c Client) Topics(ctx context.Context, names []string, internal bool) ([]km
 			continue
 		}
 		if len(names) > 0 && t.ErrorCode != 0 && t.ErrorCode != kerr.LeaderNotAvailable.Code {
-			return nil, fault.Wrap("topic "+*t.Topic, fault.FromCode(t.ErrorCode, nil))
+			return nil, operr.Wrap("topic "+*t.Topic, operr.FromCode(t.ErrorCode, nil))
 		}
 		if len(names) == 0 && t.IsInternal && !internal {
 			continue
@@ -84,10 +84,10 @@ func MetadataRequest(names []string) *kmsg.MetadataRequest {
 // TopicID writes an id as Kafka does.
 func TopicID(id [16]byte) string { return base64.RawURLEncoding.EncodeToString(id[:]) }
 
-func MissingTopic(name string) error { return fault.Wrap("topic "+name, kerr.UnknownTopicOrPartition) }
+func MissingTopic(name string) error { return operr.Wrap("topic "+name, kerr.UnknownTopicOrPartition) }
 
 func MissingPartition(tp TopicPartition) error {
-	return fault.Wrap(tp.String(), kerr.UnknownTopicOrPartition)
+	return operr.Wrap(tp.String(), kerr.UnknownTopicOrPartition)
 }
 
 func SortedPartitions[V any](m map[TopicPartition]V) []TopicPartition {

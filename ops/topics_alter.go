@@ -19,7 +19,7 @@ type TopicOutcome struct {
 }
 
 // Failure is Err with the topic's name in front, or nil.
-func (o TopicOutcome) Failure() error { return fault.Wrap("topic "+o.Topic, o.Err) }
+func (o TopicOutcome) Failure() error { return operr.Wrap("topic "+o.Topic, o.Err) }
 
 // CreateTopics returns an outcome for each topic, or the error of the whole request. With dry, the
 // controller only validates. Other brokers may not know the topics yet: see WaitForTopics.
@@ -57,7 +57,7 @@ func alterInChunks[T any](chunks [][]T, name func(T) string, send func([]T) ([]T
 		}
 		if err != nil {
 			for _, t := range slices.Concat(chunks[i:]...) {
-				all = append(all, TopicOutcome{Topic: name(t), Err: fault.ItemError(false, nil, err)})
+				all = append(all, TopicOutcome{Topic: name(t), Err: operr.ItemError(false, nil, err)})
 			}
 			break
 		}
@@ -76,7 +76,7 @@ func (c Client) createTopics(ctx context.Context, dry bool, topics []kmsg.Create
 	}
 	var out []TopicOutcome
 	for _, t := range resp.Topics {
-		out = append(out, TopicOutcome{t.Topic, fault.FromCode(t.ErrorCode, t.ErrorMessage), t})
+		out = append(out, TopicOutcome{t.Topic, operr.FromCode(t.ErrorCode, t.ErrorMessage), t})
 	}
 	return out, nil
 }
@@ -102,7 +102,7 @@ func (c Client) addPartitions(ctx context.Context, dry bool, topics []kmsg.Creat
 	}
 	var out []TopicOutcome
 	for _, t := range resp.Topics {
-		out = append(out, TopicOutcome{Topic: t.Topic, Err: fault.FromCode(t.ErrorCode, t.ErrorMessage)})
+		out = append(out, TopicOutcome{Topic: t.Topic, Err: operr.FromCode(t.ErrorCode, t.ErrorMessage)})
 	}
 	return out, nil
 }
@@ -138,7 +138,7 @@ func (c Client) deleteTopics(ctx context.Context, names []string, ids map[string
 	}
 	var out []TopicOutcome
 	for _, t := range resp.Topics {
-		o := TopicOutcome{Topic: *cmp.Or(t.Topic, new(byID[t.TopicID])), Err: fault.FromCode(t.ErrorCode, t.ErrorMessage)}
+		o := TopicOutcome{Topic: *cmp.Or(t.Topic, new(byID[t.TopicID])), Err: operr.FromCode(t.ErrorCode, t.ErrorMessage)}
 		if t.ErrorCode == kerr.UnknownTopicID.Code {
 			o.Err = ErrRecreated
 		}
@@ -150,9 +150,9 @@ func (c Client) deleteTopics(ctx context.Context, names []string, ids map[string
 // TopicErrors reduces the result of CreateTopics, AddPartitions or DeleteTopics to its failures.
 func TopicErrors(outcomes []TopicOutcome, err error) error {
 	if err == nil && len(outcomes) == 0 {
-		return fault.ErrNoResult
+		return operr.ErrNoResult
 	}
-	return cmp.Or(err, fault.ForEach(outcomes, TopicOutcome.Failure))
+	return cmp.Or(err, operr.ForEach(outcomes, TopicOutcome.Failure))
 }
 
 func (c Client) timeoutMillis() int32 { return int32(c.Timeout.Milliseconds()) }

@@ -82,14 +82,14 @@ func topicChange(onOutcome func(TopicOutcome) error, send func(context.Context, 
 	return ValidatedChange(func(ctx context.Context, dry bool) error {
 		outcomes, err := send(ctx, dry)
 		if err != nil || len(outcomes) == 0 {
-			return cmp.Or(err, fault.ErrNoResult)
+			return cmp.Or(err, operr.ErrNoResult)
 		}
 		for _, o := range outcomes {
 			if o.Err == nil {
 				accepted = append(accepted, o.Topic)
 			}
 		}
-		return PartialFailure(len(accepted), fault.ForEach(outcomes, onOutcome))
+		return PartialFailure(len(accepted), operr.ForEach(outcomes, onOutcome))
 	}, func(ctx context.Context) error {
 		if len(accepted) == 0 {
 			return nil

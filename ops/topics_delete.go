@@ -40,9 +40,9 @@ func Undeletable(ctx context.Context, c Client, topics []kmsg.MetadataResponseTo
 		o := TopicOutcome{Topic: *t.Topic}
 		switch {
 		case t.IsInternal:
-			o.Err = fault.WithMessage(kerr.InvalidTopicException, "internal topics cannot be deleted")
+			o.Err = operr.WithMessage(kerr.InvalidTopicException, "internal topics cannot be deleted")
 		case owned[o.Topic] == "true":
-			o.Err = fault.WithMessage(kerr.PolicyViolation,
+			o.Err = operr.WithMessage(kerr.PolicyViolation,
 				"the topic belongs to Karst's schema registry and cannot be deleted; run `kctl schema release` first")
 		default:
 			o.Err = PolicyViolation(protection.CheckDeletion(o.Topic))
@@ -67,7 +67,7 @@ func (c Client) checkDeletion(ctx context.Context, topics []kmsg.MetadataRespons
 	// Apache Kafka also accepts Delete on the cluster, which it does not report.
 	if len(forbidden) > 0 && c.isKarst(ctx) {
 		for name := range forbidden {
-			rejections[name] = fault.Wrap("topic "+name, MissingPermission(acl.Delete, acl.Topic))
+			rejections[name] = operr.Wrap("topic "+name, MissingPermission(acl.Delete, acl.Topic))
 		}
 	}
 	var sorted []error
@@ -80,11 +80,11 @@ func (c Client) checkDeletion(ctx context.Context, topics []kmsg.MetadataRespons
 // isKarst reports whether the brokers offer Karst's own requests to this client.
 func (c Client) isKarst(ctx context.Context) bool {
 	keys, _ := apiKeys(ctx, c.Kafka) // none after an error
-	return slices.Contains(keys, private.GroupLags.Key())
+	return slices.Contains(keys, kctlmsg.GroupLags.Key())
 }
 
 // ErrRecreated is the outcome for a topic that no longer has the id with which a change was planned.
-var ErrRecreated = fault.WithMessage(kerr.UnknownTopicOrPartition,
+var ErrRecreated = operr.WithMessage(kerr.UnknownTopicOrPartition,
 	"the topic was deleted or recreated after the change was planned")
 
 func namesOf(topics []kmsg.MetadataResponseTopic) (names []string) {

@@ -48,5 +48,5 @@ func PolicyViolation(err error) error {
 	if err == nil {
 		return nil
 	}
-	return fault.WithMessage(kerr.PolicyViolation, err.Error())
+	return operr.WithMessage(kerr.PolicyViolation, err.Error())
 }

@@ -30,7 +30,7 @@ func (c Client) DeleteRecords(ctx context.Context, before kadm.Offsets) (map[Top
 	out := map[TopicPartition]TrimResult{}
 	before.Each(func(o kadm.Offset) {
 		r, found := resp.Lookup(o.Topic, o.Partition)
-		out[TopicPartition{Topic: o.Topic, Partition: o.Partition}] = TrimResult{r.LowWatermark, fault.ItemError(found, r.Err, err)}
+		out[TopicPartition{Topic: o.Topic, Partition: o.Partition}] = TrimResult{r.LowWatermark, operr.ItemError(found, r.Err, err)}
 	})
 	return out, err
 }
@@ -54,7 +54,7 @@ func (c Client) LogsFor(ctx context.Context, t kmsg.MetadataResponseTopic, p Pos
 			return err
 		})
 		if err != nil {
-			return nil, fault.Wrap(g.String(), err)
+			return nil, operr.Wrap(g.String(), err)
 		}
 		logs = append(logs, g)
 	}
@@ -67,8 +67,8 @@ func (c Client) listOffset(ctx context.Context, tp TopicPartition, timestamp int
 	req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: tp.Topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{p}}}
 	resp, err := req.RequestWith(ctx, c.Kafka)
 	if err != nil || len(resp.Topics) == 0 || len(resp.Topics[0].Partitions) == 0 {
-		return 0, cmp.Or(err, fault.ErrNoResult)
+		return 0, cmp.Or(err, operr.ErrNoResult)
 	}
 	result := resp.Topics[0].Partitions[0]
-	return result.Offset, fault.FromCode(result.ErrorCode, nil)
+	return result.Offset, operr.FromCode(result.ErrorCode, nil)
 }

@@ -30,7 +30,7 @@ type Usage struct {
 	// GroupCount counts the groups that subscribe to the topic or have offsets in it. Groups lists
 	// them by name, if the query asked for that.
 	GroupCount int
-	Groups     []private.TopicGroup
+	Groups     []kctlmsg.TopicGroup
 	// GroupsMissing has a sentence for each reason why groups may be missing.
 	GroupsMissing []string
 }
@@ -76,7 +76,7 @@ func (u *Usage) GroupCountText() string {
 }
 
 // GroupText formats an entry of Usage.Groups.
-func GroupText(g private.TopicGroup) string {
+func GroupText(g kctlmsg.TopicGroup) string {
 	if g.Members == 0 {
 		return fmt.Sprintf("%s (%s, offsets only)", g.Group, g.Type)
 	}
@@ -86,12 +86,12 @@ func GroupText(g private.TopicGroup) string {
 // UnavailableReason says why a broker has not answered one of Karst's own requests.
 func UnavailableReason(broker int32, err error) string {
 	switch {
-	case fault.IsUnsupported(err):
+	case operr.IsUnsupported(err):
 		return "a broker runs Apache Kafka or an older version of Karst, which does not report this"
 	case errors.Is(err, kerr.ClusterAuthorizationFailed):
 		return "a broker runs an older version of Karst, which requires the Describe permission on the cluster"
 	}
-	return fmt.Sprintf("the request to broker %d failed: %s", broker, fault.Text(err))
+	return fmt.Sprintf("the request to broker %d failed: %s", broker, operr.Text(err))
 }
 
 // UsageQuery selects what Client.Usage asks for.
@@ -108,8 +108,8 @@ func (c Client) Usage(ctx context.Context, q UsageQuery) (all map[string]*Usage,
 	all, supported = make(map[string]*Usage, len(q.Partitions)), true
 	var undated []string
 	for _, some := range Chunks(slices.Collect(maps.Keys(q.Partitions)), NameSize) {
-		r := c.askUsage(ctx, q.Brokers, private.TopicsRequest{Topics: some, Usage: true, GroupNames: q.GroupNames})
-		supported = supported && !slices.ContainsFunc(r.errs, fault.IsUnsupported)
+		r := c.askUsage(ctx, q.Brokers, kctlmsg.TopicsRequest{Topics: some, Usage: true, GroupNames: q.GroupNames})
+		supported = supported && !slices.ContainsFunc(r.errs, operr.IsUnsupported)
 		undated = append(undated, r.addTo(all, some, q.Partitions)...)
 	}
 	if len(undated) > 0 {
@@ -121,24 +121,24 @@ func (c Client) Usage(ctx context.Context, q UsageQuery) (all map[string]*Usage,
 // topicResponses holds the outcome of a DescribeTopics request for each broker.
 type topicResponses struct {
 	brokers   []int32
-	responses []private.Topics
+	responses []kctlmsg.Topics
 	errs      []error
 }
 
-func (c Client) describeTopics(ctx context.Context, broker int32, q private.TopicsRequest) (private.Topics, error) {
-	a, err := private.DescribeTopics.Call(ctx, c.Kafka.Broker(int(broker)), q)
+func (c Client) describeTopics(ctx context.Context, broker int32, q kctlmsg.TopicsRequest) (kctlmsg.Topics, error) {
+	a, err := kctlmsg.DescribeTopics.Call(ctx, c.Kafka.Broker(int(broker)), q)
 	return a, cmp.Or(err, a.Err())
 }
 
-func (c Client) askUsage(ctx context.Context, brokers []int32, q private.TopicsRequest) topicResponses {
+func (c Client) askUsage(ctx context.Context, brokers []int32, q kctlmsg.TopicsRequest) topicResponses {
 	const attempts, delay = 10, 100 * time.Millisecond
 	r := topicResponses{brokers: brokers}
 	for attempt := 1; ; attempt++ {
-		r.responses, r.errs = queryEach(ctx, brokers, func(ctx context.Context, id int32) (private.Topics, error) {
+		r.responses, r.errs = queryEach(ctx, brokers, func(ctx context.Context, id int32) (kctlmsg.Topics, error) {
 			return c.describeTopics(ctx, id, q)
 		})
 		loading := !r.coverAllGroups() && errors.Join(r.errs...) == nil
-		if !loading || !q.GroupNames || attempt == attempts || !tick.Sleep(ctx.Done(), delay) {
+		if !loading || !q.GroupNames || attempt == attempts || !timeutil.Sleep(ctx.Done(), delay) {
 			return r
 		}
 	}
@@ -181,13 +181,13 @@ func (r topicResponses) groupsMissing() (reasons []string) {
 // write only a record timestamp can show: a leader does not support the request, or all records are
 // in the object store.
 func (r topicResponses) addTo(all map[string]*Usage, topics []string, partitions map[string]int) (undated []string) {
-	parts := make(map[string][]private.Topic, len(topics))
+	parts := make(map[string][]kctlmsg.Topic, len(topics))
 	for _, a := range r.responses {
 		for _, t := range a.Topics {
 			parts[t.Name] = append(parts[t.Name], t)
 		}
 	}
-	groupsMissing, unsupported := r.groupsMissing(), slices.ContainsFunc(r.errs, fault.IsUnsupported)
+	groupsMissing, unsupported := r.groupsMissing(), slices.ContainsFunc(r.errs, operr.IsUnsupported)
 	unreported := cmp.Or(r.firstFailure(), "a partition is offline or still loading")
 	for _, topic := range topics {
 		u := &Usage{GroupsMissing: groupsMissing}
@@ -199,7 +199,7 @@ func (r topicResponses) addTo(all map[string]*Usage, topics []string, partitions
 			u.GroupCount, u.Groups = u.GroupCount+t.GroupCount, append(u.Groups, t.Groups...)
 			lastMs, hasRecords = max(lastMs, t.LastWriteMs), hasRecords || t.HasRecords
 		}
-		slices.SortFunc(u.Groups, func(a, b private.TopicGroup) int { return strings.Compare(a.Group, b.Group) })
+		slices.SortFunc(u.Groups, func(a, b kctlmsg.TopicGroup) int { return strings.Compare(a.Group, b.Group) })
 		slices.Sort(reported)
 		switch complete := len(slices.Compact(reported)) >= partitions[topic]; {
 		case complete && lastMs > 0:
@@ -226,7 +226,7 @@ func (c Client) addRecordTimestamps(ctx context.Context, all map[string]*Usage, 
 		u := all[topic]
 		switch {
 		case failure != nil:
-			u.LastWriteMissing = "the record timestamps could not be read: " + fault.Text(cmp.Or(err, failure))
+			u.LastWriteMissing = "the record timestamps could not be read: " + operr.Text(cmp.Or(err, failure))
 		case ms >= 0:
 			u.LastWrite, u.FromTimestamp = time.UnixMilli(ms), true
 		}
@@ -238,7 +238,7 @@ func largestTimestamp(listed map[int32]kadm.ListedOffset, partitions int) (int64
 	largest := int64(-1)
 	for p := range int32(partitions) {
 		o, ok := listed[p]
-		if err := fault.ItemError(ok, o.Err, nil); err != nil {
+		if err := operr.ItemError(ok, o.Err, nil); err != nil {
 			return 0, err
 		}
 		largest = max(largest, o.Timestamp)

@@ -37,14 +37,14 @@ func describeUsers(ctx context.Context, from kmsg.Requestor, names ...string) (m
 			continue
 		}
 		if r.ErrorCode != 0 {
-			return nil, fault.FromCode(r.ErrorCode, r.ErrorMessage)
+			return nil, operr.FromCode(r.ErrorCode, r.ErrorMessage)
 		}
 		users[r.User] = Credentials{}
 		for _, c := range r.CredentialInfos {
 			users[r.User][scram.Mechanism(c.Mechanism)] = c.Iterations
 		}
 	}
-	return users, fault.FromCode(resp.ErrorCode, resp.ErrorMessage)
+	return users, operr.FromCode(resp.ErrorCode, resp.ErrorMessage)
 }
 
 // SetPassword stores one credential. The protocol allows only one change per user in a request.
@@ -65,7 +65,7 @@ func (c Client) alterUser(ctx context.Context, user string, deletions []kadm.Del
 ) error {
 	results, err := c.Admin.AlterUserSCRAMs(ctx, deletions, upserts)
 	r, found := results[user]
-	return fault.ItemError(found, fault.WithMessage(r.Err, r.ErrMessage), err)
+	return operr.ItemError(found, operr.WithMessage(r.Err, r.ErrMessage), err)
 }
 
 // WaitForUser waits until every broker shows the iteration counts; 0 stands for a deleted credential.
@@ -90,7 +90,7 @@ func (c Client) WaitForToken(ctx context.Context, t kadm.DelegationToken, change
 				return !changed || shown.ExpiryTimestamp == t.ExpiryTimestamp.UnixMilli(), nil
 			}
 		}
-		return changed || t.ExpiryTimestamp.Before(c.Now()), fault.FromCode(resp.ErrorCode, nil)
+		return changed || t.ExpiryTimestamp.Before(c.Now()), operr.FromCode(resp.ErrorCode, nil)
 	})
 }
 
@@ -98,8 +98,8 @@ func (c Client) WaitForToken(ctx context.Context, t kadm.DelegationToken, change
 // cluster, and fails on Apache Kafka.
 func (c Client) HasPassword(ctx context.Context, user string, have Credentials, password string) (bool, error) {
 	for m, iterations := range have {
-		q := private.CheckPasswordRequest{User: user, Mechanism: int8(m)}
-		a, err := private.CheckPassword.Call(ctx, c.Kafka, q)
+		q := kctlmsg.CheckPasswordRequest{User: user, Mechanism: int8(m)}
+		a, err := kctlmsg.CheckPassword.Call(ctx, c.Kafka, q)
 		if err = cmp.Or(err, a.Err()); err != nil {
 			return false, err
 		}
@@ -108,7 +108,7 @@ func (c Client) HasPassword(ctx context.Context, user string, have Credentials, 
 			return false, err
 		}
 		q.Proof = m.Sum(credential.StoredKey)
-		a, err = private.CheckPassword.Call(ctx, c.Kafka, q)
+		a, err = kctlmsg.CheckPassword.Call(ctx, c.Kafka, q)
 		if !a.Matches {
 			return false, cmp.Or(err, a.Err())
 		}

@@ -24,24 +24,24 @@ func UserName(given string) (string, error) {
 	if name := strings.TrimPrefix(given, "User:"); name != "" {
 		return name, nil
 	}
-	return "", fault.Invalidf("missing user name")
+	return "", operr.Invalidf("missing user name")
 }
 
 // CheckNewUser rejects a name that a new user must not have.
 func CheckNewUser(name string) error {
 	switch {
 	case name == acl.Wildcard:
-		return fault.Invalidf("a user cannot be named *, because the ACLs of %s apply to all users", acl.Everyone)
+		return operr.Invalidf("a user cannot be named *, because the ACLs of %s apply to all users", acl.Everyone)
 	case name != strings.TrimSpace(name):
-		return fault.Invalidf("the user name %q begins or ends with a space", name)
+		return operr.Invalidf("the user name %q begins or ends with a space", name)
 	}
 	return nil
 }
 
 // MissingUser is the error for a name that has no credentials.
 func MissingUser(name string) error {
-	return &fault.Error{
-		Kind: fault.NotFound, Text: "there is no user " + humanize.ShellQuote(name),
+	return &operr.Error{
+		Kind: operr.NotFound, Text: "there is no user " + humanize.ShellQuote(name),
 		Advice: "`kctl user list` shows the existing users",
 	}
 }
@@ -63,7 +63,7 @@ func (have Credentials) each(change func(scram.Mechanism) error) error {
 	mechanisms := slices.Sorted(maps.Keys(have))
 	for i, m := range mechanisms {
 		if err := change(m); err != nil && i > 0 {
-			return fault.Wrap(fmt.Sprintf("changed %s but not %s", mechanisms[0], m), err)
+			return operr.Wrap(fmt.Sprintf("changed %s but not %s", mechanisms[0], m), err)
 		} else if err != nil {
 			return err
 		}
@@ -76,8 +76,8 @@ func (have Credentials) each(change func(scram.Mechanism) error) error {
 // it may create ACLs before users on purpose.
 func (c Client) UserCreation(user string, have, want Credentials, password func() (string, error)) (Change, error) {
 	if len(have) > 0 {
-		return Change{}, &fault.Error{
-			Kind: fault.Conflict, Text: "user " + user + " already exists", Advice: "use `kctl user set-password` to change " +
+		return Change{}, &operr.Error{
+			Kind: operr.Conflict, Text: "user " + user + " already exists", Advice: "use `kctl user set-password` to change " +
 				"the password",
 		}
 	}
@@ -87,8 +87,8 @@ func (c Client) UserCreation(user string, have, want Credentials, password func(
 		ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 		defer cancel()
 		acls, err := c.Optionally().ACLs(ctx)
-		if err != nil && !errors.Is(err, kerr.SecurityDisabled) && !fault.IsDenied(err) { // Apply reports a denial
-			c.Warn("cannot determine whether user %s will inherit ACLs: %s", user, fault.Text(err))
+		if err != nil && !errors.Is(err, kerr.SecurityDisabled) && !operr.IsDenied(err) { // Apply reports a denial
+			c.Warn("cannot determine whether user %s will inherit ACLs: %s", user, operr.Text(err))
 		}
 		return acls.InheritedBy(user), nil
 	}
@@ -121,7 +121,7 @@ func (c Client) PasswordChange(user string, have, want Credentials, password fun
 		Apply: func(ctx context.Context) error {
 			text, err := password()
 			if err != nil || text == "" {
-				return cmp.Or(err, fault.Invalidf("the password is empty"))
+				return cmp.Or(err, operr.Invalidf("the password is empty"))
 			}
 			ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 			defer cancel()
@@ -149,7 +149,7 @@ func (c Client) UserDeletion(user string, have Credentials, result *Revocation, 
 	if len(have) == 0 {
 		return Change{}, MissingUser(user)
 	}
-	revoke := c.RevocationChange(private.RevokeRequest{Principal: "User:" + user, Delete: true}, result, removed...)
+	revoke := c.RevocationChange(kctlmsg.RevokeRequest{Principal: "User:" + user, Delete: true}, result, removed...)
 	onlyCredentials := false
 	return Change{
 		Losses: KnownLosses("user " + user + " will no longer be able to log in"), ApprovalWord: user, DryRun: revoke.DryRun,
@@ -173,9 +173,9 @@ func (c Client) UserDeletion(user string, have Credentials, result *Revocation, 
 
 // RevokeRequest reads the name of a user to revoke. It refuses a name that probably matches no
 // login, because "done" would leave the user logged in.
-func RevokeRequest(given string, undo bool) (private.RevokeRequest, error) {
+func RevokeRequest(given string, undo bool) (kctlmsg.RevokeRequest, error) {
 	name, err := UserName(given)
-	q := private.RevokeRequest{Principal: "User:" + name, Undo: undo}
+	q := kctlmsg.RevokeRequest{Principal: "User:" + name, Undo: undo}
 	bare := name
 	if kind, rest, typed := strings.Cut(name, ":"); typed && strings.EqualFold(strings.TrimSpace(kind), "User") {
 		bare = rest
@@ -183,17 +183,17 @@ func RevokeRequest(given string, undo bool) (private.RevokeRequest, error) {
 	switch meant := strings.TrimPrefix(acl.NormalizePrincipal("User:"+bare), "User:"); {
 	case err != nil || undo:
 	case name == acl.Wildcard || strings.HasPrefix(given, acl.GroupPrefix): // only ACLs have these spellings
-		err = fault.Invalidf("%s is not a single user; revoke each user separately, or block them all with `kctl acl "+
+		err = operr.Invalidf("%s is not a single user; revoke each user separately, or block them all with `kctl acl "+
 			"create --deny`", given)
 	case meant != name && given == name:
-		err = fault.Invalidf("user names must match exactly; did you mean %q? To use the name as typed, specify %q",
+		err = operr.Invalidf("user names must match exactly; did you mean %q? To use the name as typed, specify %q",
 			meant, q.Principal)
 	}
 	return q, err
 }
 
 // RevocationChange is Revoke as a change, which stores the brokers' answer.
-func (c Client) RevocationChange(q private.RevokeRequest, result *Revocation, removed ...acl.Binding) Change {
+func (c Client) RevocationChange(q kctlmsg.RevokeRequest, result *Revocation, removed ...acl.Binding) Change {
 	ch := Change{
 		ApprovalWord: strings.TrimPrefix(q.Principal, "User:"), Explicit: true,
 		DryRun: func(ctx context.Context) error {
@@ -203,8 +203,8 @@ func (c Client) RevocationChange(q private.RevokeRequest, result *Revocation, re
 		Apply: func(ctx context.Context) (err error) {
 			c.WarnOfRemainingAccess(ctx, q, removed...)
 			if *result, err = c.Revoke(ctx, q); errors.Is(err, ErrCannotRevoke) {
-				return &fault.Error{
-					Kind: fault.Precondition, Err: err, Advice: "with Apache Kafka, add a Deny ACL for the user instead",
+				return &operr.Error{
+					Kind: operr.Precondition, Err: err, Advice: "with Apache Kafka, add a Deny ACL for the user instead",
 				}
 			}
 			if remarks := result.Warning(); remarks != "" {
@@ -216,8 +216,8 @@ func (c Client) RevocationChange(q private.RevokeRequest, result *Revocation, re
 			if len(result.Unreachable) == 0 {
 				return nil
 			}
-			return &fault.Error{
-				Kind: fault.Timeout, Text: "the change was saved, but has not been confirmed by " +
+			return &operr.Error{
+				Kind: operr.Timeout, Text: "the change was saved, but has not been confirmed by " +
 					health.BrokerList(result.Unreachable),
 				Advice: "`kctl cluster status` shows the brokers",
 			}

@@ -24,16 +24,16 @@ import (
 func (c Client) WaitForMetadata(ctx context.Context) error {
 	sn, _ := c.Optionally().Survey(ctx) // empty if the brokers do not tell
 	want := sn.Applied
-	lags := func(b private.Broker) bool {
+	lags := func(b kctlmsg.Broker) bool {
 		n, responded := sn.Nodes[b.ID]
 		return responded && n.Applied < want && (b.State == "alive" || b.State == "draining")
 	}
 	for slices.ContainsFunc(sn.Brokers, lags) || len(sn.Nodes) == 0 && ctx.Err() != nil {
-		if tick.Sleep(ctx.Done(), 25*time.Millisecond) {
+		if timeutil.Sleep(ctx.Done(), 25*time.Millisecond) {
 			sn, _ = c.Optionally().Survey(ctx) // likewise
 		}
 		if ctx.Err() != nil { // the broker that lags may only seem silent now
-			return fault.Wrap("the change was made, but is not yet visible on every broker", ctx.Err())
+			return operr.Wrap("the change was made, but is not yet visible on every broker", ctx.Err())
 		}
 	}
 	return nil
@@ -48,7 +48,7 @@ func (c Client) WaitOnAllBrokers(ctx context.Context, what string,
 	if err != nil {
 		return err
 	}
-	backoff, attempts := tick.Backoff{First: 5 * time.Millisecond, Max: 250 * time.Millisecond}, 0
+	backoff, attempts := timeutil.Backoff{First: 5 * time.Millisecond, Max: 250 * time.Millisecond}, 0
 	for _, id := range brokers {
 		for {
 			ok, err := seen(ctx, id, c.Kafka.Broker(int(id)))
@@ -63,12 +63,12 @@ func (c Client) WaitOnAllBrokers(ctx context.Context, what string,
 			if err != nil && !kerr.IsRetriable(err) && !IsBrokerLost(err) && ctx.Err() == nil {
 				return err
 			}
-			if !tick.Sleep(ctx.Done(), backoff.Delay(attempts)) {
+			if !timeutil.Sleep(ctx.Done(), backoff.Delay(attempts)) {
 				if errors.Is(ctx.Err(), context.Canceled) {
 					return ctx.Err()
 				}
-				return &fault.Error{
-					Kind: fault.Timeout,
+				return &operr.Error{
+					Kind: operr.Timeout,
 					Text: fmt.Sprintf("the change was made, but broker %d still does not report %s after %s",
 						id, what, c.Timeout),
 					Advice: "run `kctl doctor` to check the broker; if it is only slow, increase --timeout or " +
@@ -153,7 +153,7 @@ func (c Client) leadersHaveLogs(ctx context.Context, b *kgo.Broker, names []stri
 			for _, p := range t.Partitions {
 				tp := TopicPartition{t.Topic, p.Partition}
 				if p.ErrorCode == kerr.KafkaStorageError.Code && alone[tp] {
-					return false, &fault.Error{
+					return false, &operr.Error{
 						Text:   fmt.Sprintf("the topic was created, but broker %d cannot open the log of %s", id, tp),
 						Advice: "`kctl doctor` shows the cause",
 					}
@@ -251,7 +251,7 @@ func configMatches(c kmsg.DescribeConfigsResponseResourceConfig, want *string, r
 func (c Client) waitWhileAllowed(ctx context.Context, what string, seen func(*kgo.Broker) (bool, error)) error {
 	return c.WaitOnAllBrokers(ctx, what, func(_ context.Context, _ int32, b *kgo.Broker) (bool, error) {
 		ok, err := seen(b)
-		return ok && err == nil || fault.IsDenied(err), err
+		return ok && err == nil || operr.IsDenied(err), err
 	})
 }
 

@@ -15,7 +15,7 @@ import (
 // started.
 type Writers struct {
 	// ByTopic has the writers that were last active first. It is nil if no broker has answered.
-	ByTopic map[string][]private.ProducerStats
+	ByTopic map[string][]kctlmsg.ProducerStats
 	// Missing has a sentence for each reason why writers may be missing.
 	Missing []string
 }
@@ -24,11 +24,11 @@ type Writers struct {
 // may have been a leader.
 func (c Client) Writers(ctx context.Context, brokers []int32, topics ...string) (out Writers) {
 	brokers = slices.Compact(slices.Sorted(slices.Values(brokers)))
-	responses, errs := queryEach(ctx, brokers, func(ctx context.Context, id int32) (private.ProducerStatsResponse, error) {
+	responses, errs := queryEach(ctx, brokers, func(ctx context.Context, id int32) (kctlmsg.ProducerStatsResponse, error) {
 		b := Optional(c.Broker(id))
-		var sum private.ProducerStatsResponse
+		var sum kctlmsg.ProducerStatsResponse
 		for _, some := range Chunks(topics, NameSize) {
-			a, err := private.DescribeProducerStats.Call(ctx, b, private.ProducerStatsRequest{Topics: some})
+			a, err := kctlmsg.DescribeProducerStats.Call(ctx, b, kctlmsg.ProducerStatsRequest{Topics: some})
 			if err = cmp.Or(err, a.Err()); err != nil {
 				return sum, err
 			}
@@ -36,12 +36,12 @@ func (c Client) Writers(ctx context.Context, brokers []int32, topics ...string) 
 		}
 		return sum, nil
 	})
-	var all []private.ProducerStats
+	var all []kctlmsg.ProducerStats
 	for i, id := range brokers {
 		switch err := errs[i]; {
-		case fault.IsDenied(err):
+		case operr.IsDenied(err):
 			return Writers{Missing: []string{"listing producers requires the Describe permission on the cluster"}}
-		case fault.IsUnsupported(err):
+		case operr.IsUnsupported(err):
 			out.Missing = append(out.Missing, fmt.Sprintf("broker %d does not track producers", id))
 		case err != nil:
 			out.Missing = append(out.Missing, fmt.Sprintf("broker %d did not respond", id))
@@ -50,7 +50,7 @@ func (c Client) Writers(ctx context.Context, brokers []int32, topics ...string) 
 		}
 		all = append(all, responses[i].Producers...)
 	}
-	if slices.ContainsFunc(responses, func(a private.ProducerStatsResponse) bool { return a.OwnOnly }) {
+	if slices.ContainsFunc(responses, func(a kctlmsg.ProducerStatsResponse) bool { return a.OwnOnly }) {
 		out.Missing = append(out.Missing,
 			"listing the producers of other users requires the Describe permission on the cluster")
 	}
@@ -61,7 +61,7 @@ func (c Client) Writers(ctx context.Context, brokers []int32, topics ...string) 
 }
 
 // ClientText formats a client as its id, user and host.
-func ClientText(c private.Client) string {
+func ClientText(c kctlmsg.Client) string {
 	text := strconv.Quote(c.ClientID)
 	if c.User != "" {
 		text += " as " + c.User
@@ -70,12 +70,12 @@ func ClientText(c private.Client) string {
 }
 
 // sumWriters adds up what several brokers report of one client and topic.
-func sumWriters(all []private.ProducerStats) map[string][]private.ProducerStats {
+func sumWriters(all []kctlmsg.ProducerStats) map[string][]kctlmsg.ProducerStats {
 	type key struct {
-		private.Client
+		kctlmsg.Client
 		topic string
 	}
-	sums := map[key]private.ProducerStats{}
+	sums := map[key]kctlmsg.ProducerStats{}
 	for _, w := range all {
 		if old, ok := sums[key{w.Client, w.Topic}]; ok {
 			w.Records, w.Bytes, w.ErrorCount = w.Records+old.Records, w.Bytes+old.Bytes, w.ErrorCount+old.ErrorCount
@@ -93,14 +93,14 @@ func sumWriters(all []private.ProducerStats) map[string][]private.ProducerStats 
 		}
 		sums[key{w.Client, w.Topic}] = w
 	}
-	byTopic := map[string][]private.ProducerStats{}
+	byTopic := map[string][]kctlmsg.ProducerStats{}
 	for _, w := range sums {
 		byTopic[w.Topic] = append(byTopic[w.Topic], w)
 	}
 	// Whole minutes keep the order of the active writers from changing at each look.
-	idle := func(w private.ProducerStats) int64 { return newerAge(w.WroteAgoMs, w.ErrorAgoMs) / 60_000 }
+	idle := func(w kctlmsg.ProducerStats) int64 { return newerAge(w.WroteAgoMs, w.ErrorAgoMs) / 60_000 }
 	for _, list := range byTopic {
-		slices.SortFunc(list, func(a, b private.ProducerStats) int {
+		slices.SortFunc(list, func(a, b kctlmsg.ProducerStats) int {
 			return cmp.Or(cmp.Compare(idle(a), idle(b)), cmp.Compare(b.ErrorCount, a.ErrorCount), cmp.Compare(b.Bytes, a.Bytes),
 				cmp.Compare(a.ClientID, b.ClientID), cmp.Compare(a.User, b.User), cmp.Compare(a.Host, b.Host))
 		})

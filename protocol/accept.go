@@ -26,7 +26,7 @@ const stopGrace = 250 * time.Millisecond
 
 // accept takes connections until ctx ends.
 func (s *Server) accept(ctx context.Context, l *listener, g *sync.WaitGroup) error {
-	backoff, failures := tick.Backoff{First: minAcceptBackoff, Max: maxAcceptBackoff}, 0
+	backoff, failures := timeutil.Backoff{First: minAcceptBackoff, Max: maxAcceptBackoff}, 0
 	for {
 		nc, err := l.Listener.Accept()
 		switch {
@@ -44,8 +44,8 @@ func (s *Server) accept(ctx context.Context, l *listener, g *sync.WaitGroup) err
 				s.log.Warn("cannot accept connections", "listener", l.Name, "err", err)
 			}
 			l.metrics.failed.Inc()
-			s.opts.ErrorStats.AddRejectedConn(refusal.Caller{}, refusal.NoFileDescriptors, err.Error())
-			tick.Sleep(ctx.Done(), backoff.Delay(failures))
+			s.opts.ErrorStats.AddRejectedConn(errorstats.Caller{}, errorstats.NoFileDescriptors, err.Error())
+			timeutil.Sleep(ctx.Done(), backoff.Delay(failures))
 			failures++
 		}
 	}
@@ -74,7 +74,7 @@ func (s *Server) admit(ctx context.Context, l *listener, nc net.Conn) *conn {
 	name, why := s.describeLimitLocked(reached, l, ip)
 	s.mu.Unlock()
 	if reached != noLimit {
-		s.opts.ErrorStats.AddRejectedConn(refusal.Caller{Host: ip}, name, why)
+		s.opts.ErrorStats.AddRejectedConn(errorstats.Caller{Host: ip}, name, why)
 		if s.limitLines.allow(s.now(), 1) { // at once, since kctl cannot connect to ask
 			s.log.Warn("rejecting connections because a connection limit was reached", "listener", l.Name, "reason", why)
 		}
@@ -85,7 +85,7 @@ func (s *Server) admit(ctx context.Context, l *listener, nc net.Conn) *conn {
 		s.metrics.rejected.WithLabelValues(reason).Inc()
 		l.metrics.rejected.Inc()
 	}
-	lobby.ResetConn(nc)
+	preauth.ResetConn(nc)
 	return nil
 }
 

@@ -38,7 +38,7 @@ type conn struct {
 	activity      activity
 	names         interner
 	usage         usage
-	producerCache refusal.ProducerCache
+	producerCache errorstats.ProducerCache
 
 	tls          atomic.Pointer[tlsSocket] // nil: plain text, or still in the handshake
 	sasl         *saslSession              // nil: the listener has no SASL
@@ -111,7 +111,7 @@ func (c *conn) run() {
 func (c *conn) serve() (reason error) {
 	if q := c.srv.opts.Quotas; q != nil && !c.l.exempt && !q.Admit(c.ctx, c.l.Name, c.identity.Load().Host) {
 		c.srv.metrics.rejected.WithLabelValues("connection_rate").Inc()
-		c.srv.opts.ErrorStats.AddRejectedConn(c.identity.Load().Caller(""), refusal.ConnectionLimit,
+		c.srv.opts.ErrorStats.AddRejectedConn(c.identity.Load().Caller(""), errorstats.ConnectionLimit,
 			"the client address exceeds its connection_creation_rate quota")
 		c.reset()
 		return errNotAdmitted

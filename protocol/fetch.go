@@ -136,7 +136,7 @@ type FetchPartitionResult struct {
 }
 
 // LeaderLossPoint tells a follower that its leader may lack committed records. The numbers are those of
-// a mark.LossPoint.
+// a incomplete.LossPoint.
 type LeaderLossPoint struct {
 	Epoch                      int32
 	Offset, HolesFrom, HolesTo int64

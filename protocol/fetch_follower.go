@@ -28,7 +28,7 @@ const (
 // log again.
 const agreedStartTag = 10007
 
-// AgreedStart is a log's agreed start offset; see package partition. It is sent only if Reported.
+// AgreedStart is a log's agreed start offset; see package replication. It is sent only if Reported.
 type AgreedStart struct {
 	Offset   int64
 	Reported bool
@@ -50,13 +50,13 @@ type ResponsePipelining struct {
 	After int64 // responses on the session's first connection that must be handled before this one
 }
 
-// FetchGrant is a partition.SendGrant.
+// FetchGrant is a replication.SendGrant.
 type FetchGrant struct {
 	Run, Received int64
 	Ahead         int32
 }
 
-// FetchPosition is a partition.RunPosition.
+// FetchPosition is a replication.RunPosition.
 type FetchPosition struct{ Run, From int64 }
 
 // AppendFollowerFetch appends the whole frame of a follower's fetch, with its size in front. Topics may be named more

@@ -33,7 +33,7 @@ type frameReader struct {
 	nc          net.Conn
 	raw         syscall.RawConn // nil: no TCP connection or no rawSockets; read without looking ahead
 	buffers     *buffers
-	preauthSlot *lobby.Slot // charged for each frame; nil once the client has logged in
+	preauthSlot *preauth.Slot // charged for each frame; nil once the client has logged in
 	minBytes    int
 	maxBytes    int
 	idle        func(readerWait, int) error // called before the socket, or memory, is waited for; must not close the socket

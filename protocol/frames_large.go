@@ -132,7 +132,7 @@ func (f *frameReader) awaitLargeFrameMemory(total, got int) (memory.Reservation,
 // frame's missing bytes arrive in the kernel first.
 func (f *frameReader) awaitMemoryOrArrival(total, missing int) (reservation memory.Reservation, ok bool, err error) {
 	ticket := f.buffers.Large.Queue(bufferCapacity(total))
-	backoff := tick.Backoff{First: minArrivalBackoff, Max: maxArrivalBackoff}
+	backoff := timeutil.Backoff{First: minArrivalBackoff, Max: maxArrivalBackoff}
 	timer := time.NewTimer(backoff.First)
 	defer timer.Stop()
 	for n := 1; ; n++ {

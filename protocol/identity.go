@@ -27,10 +27,10 @@ type Identity struct {
 // Identity returns who sent the call.
 func (c *Call) Identity() *Identity { return c.conn.identity.Load() }
 
-// Caller is the client with a client id, as the refusal.Counters knows it.
-func (i *Identity) Caller(clientID string) refusal.Caller {
+// Caller is the client with a client id, as the errorstats.Counters knows it.
+func (i *Identity) Caller(clientID string) errorstats.Caller {
 	if i.Principal == Anonymous {
-		return refusal.Caller{Host: i.Host, ClientID: clientID}
+		return errorstats.Caller{Host: i.Host, ClientID: clientID}
 	}
-	return refusal.Caller{Principal: i.Principal, Host: i.Host, ClientID: clientID}
+	return errorstats.Caller{Principal: i.Principal, Host: i.Host, ClientID: clientID}
 }

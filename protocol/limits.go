@@ -30,10 +30,10 @@ func (s *Server) SetConnectionLimits(l ConnectionLimits) {
 	s.mu.perListener, s.opts.OpenFileLimit = l.PerListener, l.OpenFileLimit
 }
 
-// describeLimitLocked returns the name and the reason with which the refusal.Counters counts a
+// describeLimitLocked returns the name and the reason with which the errorstats.Counters counts a
 // connection that a limit refuses.
 func (s *Server) describeLimitLocked(reached connectionLimit, l *listener, ip netip.Addr) (name, reason string) {
-	name, reason = refusal.ConnectionLimit, fmt.Sprintf("max.connections allows %d connections", s.opts.MaxConnections)
+	name, reason = errorstats.ConnectionLimit, fmt.Sprintf("max.connections allows %d connections", s.opts.MaxConnections)
 	switch limit, own := s.opts.ConnectionsPerIP[ip]; {
 	case reached == addressLimit && own:
 		return name, fmt.Sprintf("max.connections.per.ip.overrides allows %d connections from %s", limit, ip)
@@ -44,7 +44,7 @@ func (s *Server) describeLimitLocked(reached connectionLimit, l *listener, ip ne
 		reason = fmt.Sprintf("listener.name.%s.max.connections allows %d connections",
 			strings.ToLower(l.Name), s.mu.perListener[l.Name])
 	case s.opts.OpenFileLimit != 0:
-		name, reason = refusal.NoFileDescriptors, fmt.Sprintf(
+		name, reason = errorstats.NoFileDescriptors, fmt.Sprintf(
 			"the limit of %d open files lowers max.connections to %d", s.opts.OpenFileLimit, s.opts.MaxConnections)
 	}
 	if most := s.busiestLocked(); s.mu.perIP[most] > 0 {

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/internal/memory"
 )
 
-// A connection to a listener with TLS or SASL holds a login slot (a lobby.Slot) until it has logged
+// A connection to a listener with TLS or SASL holds a login slot (a preauth.Slot) until it has logged
 // in. That limits the number and the memory of unauthenticated connections. The slot is charged for
 // every byte of the handshake and of the requests, and is never refunded. That covers whatever the
 // connection keeps of those bytes: frames, client ids, names and the state of SASL. A listener
@@ -32,15 +32,15 @@ func (s *Server) admitWithPreauthSlot(ctx context.Context, l *listener, nc net.C
 	if l.Security == nil {
 		return s.admit(ctx, l, nc)
 	}
-	cost := lobby.PlaintextCost
+	cost := preauth.PlaintextCost
 	if l.Security().TLS != nil {
-		cost = lobby.TLSCost
+		cost = preauth.TLSCost
 	}
 	preauthSlot, err := s.opts.Preauth.Acquire(ctx, l.Name, nc, cost)
 	if err != nil {
 		return nil // the server stops
 	}
-	c := s.admit(lobby.NewContext(ctx, preauthSlot), l, nc)
+	c := s.admit(preauth.NewContext(ctx, preauthSlot), l, nc)
 	if c == nil {
 		preauthSlot.Release()
 		return nil
@@ -48,7 +48,7 @@ func (s *Server) admitWithPreauthSlot(ctx context.Context, l *listener, nc net.C
 	c.frames.preauthSlot = preauthSlot
 	preauthSlot.SetCloseFunc(func() {
 		c.reset()
-		c.end(lobby.ErrEvicted)
+		c.end(preauth.ErrEvicted)
 	})
 	return c
 }
@@ -77,7 +77,7 @@ func (s *Server) evictUnauthenticated(ctx context.Context, l *listener, nc net.C
 
 // preauthSlot returns the connection's place among the unauthenticated ones, or nil once the client
 // has logged in. Only the reading goroutine uses it.
-func (c *conn) preauthSlot() *lobby.Slot { return c.frames.preauthSlot }
+func (c *conn) preauthSlot() *preauth.Slot { return c.frames.preauthSlot }
 
 func (c *conn) releasePreauthSlot() {
 	c.authDeadline.Store(0)

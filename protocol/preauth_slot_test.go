@@ -32,7 +32,7 @@ func TestIdleUnauthenticatedConnectionIsEvictedAtEveryLimit(t *testing.T) {
 	t.Parallel()
 	const limit = 8
 	for name, o := range map[string]ServerOptions{
-		"lobby":           {Preauth: lobby.New(lobby.Options{Slots: limit})},
+		"lobby":           {Preauth: preauth.New(preauth.Options{Slots: limit})},
 		"max.connections": {MaxConnections: limit},
 		"per address":     {MaxConnectionsPerIP: limit},
 	} {

@@ -63,11 +63,11 @@ func (c *Call) ExplainError(topic string, code int16, reason error) int16 {
 	return code
 }
 
-// Caller is the client, as the refusal.Counters knows it.
-func (c *Call) Caller() refusal.Caller { return c.Identity().Caller(c.clientID) }
+// Caller is the client, as the errorstats.Counters knows it.
+func (c *Call) Caller() errorstats.Caller { return c.Identity().Caller(c.clientID) }
 
 // CountWrite counts a write that has succeeded.
-func (c *Call) CountWrite(w refusal.Write) {
+func (c *Call) CountWrite(w errorstats.Write) {
 	w.Throttled = c.throttle > 0
 	c.conn.srv.opts.ErrorStats.AddWrite(&c.conn.producerCache, c.Caller(), w)
 }
@@ -112,7 +112,7 @@ var CodeClosed = kerr.NetworkException.Code
 // countClose counts a connection that the server ends outside any handler. A peer that has not
 // spoken Kafka's protocol is a port check.
 func (c *conn) countClose(reason error) {
-	r := refusal.ClientError{Request: "Kafka", Error: refusal.BadRequest}
+	r := errorstats.ClientError{Request: "Kafka", Error: errorstats.BadRequest}
 	unsupported, isUnsupported := errors.AsType[*UnsupportedError](reason)
 	switch {
 	case isUnsupported && c.srv.table.find(unsupported.Key) != nil:
@@ -130,8 +130,8 @@ func (c *conn) countClose(reason error) {
 	r.Caller = c.identity.Load().Caller(c.usage.clientID)
 	c.usage.mu.Unlock()
 	if c.authDeadline.Load() != 0 {
-		r.Request = refusal.Connect
+		r.Request = errorstats.Connect
 	}
-	r.Class, r.Reason = refusal.ClassOf(r.Request, r.Error), reason.Error()
+	r.Class, r.Reason = errorstats.ClassOf(r.Request, r.Error), reason.Error()
 	c.srv.opts.ErrorStats.Add(r)
 }

@@ -88,7 +88,7 @@ func (r *replies) finish(c *Call, p *ResponseBody) {
 	wake := c == r.mu.head && c != r.mu.serving
 	r.mu.Unlock()
 	if wake {
-		tick.Wake(r.wake)
+		timeutil.Wake(r.wake)
 	}
 }
 
@@ -99,7 +99,7 @@ func (r *replies) fail(reason error) {
 		r.mu.failed = reason
 	}
 	r.mu.Unlock()
-	tick.Wake(r.wake)
+	timeutil.Wake(r.wake)
 }
 
 func (r *replies) schedule(f func()) {
@@ -108,7 +108,7 @@ func (r *replies) schedule(f func()) {
 		r.mu.scheduled = append(r.mu.scheduled, f)
 	}
 	r.mu.Unlock()
-	tick.Wake(r.wake)
+	timeutil.Wake(r.wake)
 }
 
 // flush writes the completed responses. If the other goroutine is already writing, it writes these too.
@@ -131,7 +131,7 @@ func (r *replies) flush() error {
 		b := &r.mu.backlog
 		if !r.mu.ended {
 			if b.responses.Charged() > 0 {
-				tick.Wake(r.room)
+				timeutil.Wake(r.room)
 			}
 			b.responses.Add(-charged)
 			b.since = now
@@ -171,7 +171,7 @@ func (r *replies) takeFinishedLocked() (batch *Call, bytes int) {
 // write sends a list of finished calls. It returns the bytes that they were charged to the backlog,
 // and the time at which the write ended.
 func (r *replies) write(batch *Call, bytes int) (charged int, now time.Duration, err error) {
-	tick.Wake(r.room)
+	timeutil.Wake(r.room)
 	r.sent.Add(int64(bytes))
 	if bytes > chunkBytes {
 		r.heavyQueue.beginWrite()

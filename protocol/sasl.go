@@ -169,7 +169,7 @@ func (s *saslSession) step(message []byte) (reply []byte, lifetime time.Duration
 	}
 	s.closing = true
 	c.frames.releaseBuffer()
-	tick.Sleep(c.ctx.Done(), c.l.Security().FailureDelay)
+	timeutil.Sleep(c.ctx.Done(), c.l.Security().FailureDelay)
 	return nil, 0, s.failure
 }
 

@@ -112,7 +112,7 @@ func (c *conn) authFailed(who Identity, clientID string, cause error) error {
 	case errors.Is(cause, errHandshake):
 		c.srv.opts.ErrorStats.AddFailedHandshake(who.Caller(clientID), reason)
 	case !errors.Is(cause, errNoKafkaClient):
-		c.srv.opts.ErrorStats.AddRejectedConn(who.Caller(clientID), refusal.AuthFailed, reason)
+		c.srv.opts.ErrorStats.AddRejectedConn(who.Caller(clientID), errorstats.AuthFailed, reason)
 	}
 	if c.srv.failureLines.allow(c.srv.now(), 20) {
 		c.srv.log.Info("failed authentication", "listener", who.Listener, "host", who.Host, "mechanism", who.Mechanism,

@@ -47,8 +47,8 @@ type ServerOptions struct {
 	IdleTimeout   time.Duration // without a request, none in flight
 	StallTimeout  time.Duration // for progress on a partial frame, and on a response while memory is short
 
-	Memory  *memory.Budget // shared with the broker's other parts; nil: one of its own
-	Preauth *lobby.Limiter // shared like Memory; limits the unauthenticated connections
+	Memory  *memory.Budget   // shared with the broker's other parts; nil: one of its own
+	Preauth *preauth.Limiter // shared like Memory; limits the unauthenticated connections
 
 	MaxConnections      int
 	OpenFileLimit       uint64 // see ConnectionLimits
@@ -62,7 +62,7 @@ type ServerOptions struct {
 
 	// ErrorStats counts writes, and the connections and logins that are refused. Refused gets the errors
 	// of each response that has any, with the names from TopicName. Each may be nil.
-	ErrorStats *refusal.Counters
+	ErrorStats *errorstats.Counters
 	OnErrors   func(*Call, []ResponseError)
 	TopicName  func(uuid.UUID) string
 
@@ -179,7 +179,7 @@ func NewServer(o ServerOptions) (*Server, error) {
 	}
 	s.metrics = newMetrics(s)
 	s.versionFallback = s.newVersionFallback()
-	if err := collect.Register(o.Registry, s.metrics.collectors...); err != nil {
+	if err := promutil.Register(o.Registry, s.metrics.collectors...); err != nil {
 		return nil, err
 	}
 	if err := s.listen(); err != nil {
@@ -198,7 +198,7 @@ func (o *ServerOptions) setDefaults() {
 		o.Memory = memory.New(memory.Options{Requests: o.MemoryBudget})
 	}
 	if o.Preauth == nil {
-		o.Preauth = lobby.New(lobby.Options{Logger: o.Logger})
+		o.Preauth = preauth.New(preauth.Options{Logger: o.Logger})
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)

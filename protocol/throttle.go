@@ -81,7 +81,7 @@ func (c *conn) waitWhileMuted() error {
 			return err
 		}
 		c.usage.throttled.Add(max(0, until-int64(c.srv.now())))
-		tick.Sleep(c.ctx.Done(), time.Duration(until)-c.srv.now())
+		timeutil.Sleep(c.ctx.Done(), time.Duration(until)-c.srv.now())
 		if c.ctx.Err() != nil {
 			return c.ctx.Err()
 		}

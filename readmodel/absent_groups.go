@@ -1,4 +1,4 @@
-package readmodel
+package clusterview
 
 import (
 	"slices"
@@ -88,7 +88,7 @@ func expiringOffsets(g *group.Group, term group.RetentionPolicy, retention time.
 }
 
 // generatedPart matches a UUID, a hash or a time in a group id.
-var generatedPart = pattern.New(`[0-9a-f-]{8,}|[0-9]{5,}`)
+var generatedPart = lazyregexp.New(`[0-9a-f-]{8,}|[0-9]{5,}`)
 
 // markReplaced finds the groups of applications that take a new group id at each start: when such a
 // group's consumers left, another group began whose id differs only in a generated part.

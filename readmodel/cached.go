@@ -1,4 +1,4 @@
-package readmodel
+package clusterview
 
 import (
 	"context"
@@ -86,7 +86,7 @@ func (c *cached[T]) computedAfter(ctx context.Context, t time.Time) (*T, error) 
 		if value != nil && !asOf.Before(t) {
 			return value, nil
 		}
-		tick.Wake(c.wake)
+		timeutil.Wake(c.wake)
 		select {
 		case <-changed:
 		case <-c.stopped:

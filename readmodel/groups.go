@@ -1,4 +1,4 @@
-package readmodel
+package clusterview
 
 import (
 	"cmp"
@@ -91,7 +91,7 @@ type groupState struct {
 	metadata        []*metadata.Topic // the metadata of each entry of Topics
 	probes          [][]*probe        // for each entry of Topics, by partition
 	subscribed      []string
-	missed          map[string]private.MissedRecords // by topic
+	missed          map[string]kctlmsg.MissedRecords // by topic
 	expiring        map[group.TopicPartition]int64   // milliseconds until the offsets that expire soon do so
 	oldEpochOffsets []group.CommittedOffset          // committed under an earlier leader, whose log may have been longer
 
@@ -105,17 +105,17 @@ func (m *Service) unmeasuredGroup(g *group.Group) Group {
 	return Group{
 		ID: g.ID(), Type: g.Type().String(), State: g.State().String(), ProtocolType: g.ProtocolType(),
 		Assignor: assignor(g), Coordinator: int32(m.o.ID), Members: g.MemberCount(), Commits: g.CommitCount(),
-		Lag: Unknown, TimeLagMs: Unknown, Progress: private.GroupProgress{Activity: g.Activity(), LeftOut: true},
+		Lag: Unknown, TimeLagMs: Unknown, Progress: kctlmsg.GroupProgress{Activity: g.Activity(), LeftOut: true},
 	}
 }
 
 // addMissed counts a loss in a topic, unless it is dismissed.
-func (s *groupState) addMissed(topic string, loss private.MissedRecords) {
+func (s *groupState) addMissed(topic string, loss kctlmsg.MissedRecords) {
 	if loss.Records == 0 {
 		return
 	}
 	if s.missed == nil {
-		s.missed = map[string]private.MissedRecords{}
+		s.missed = map[string]kctlmsg.MissedRecords{}
 	}
 	sum := s.missed[topic]
 	sum.Add(loss, s.Progress.Activity.DismissedMs)
@@ -243,7 +243,7 @@ func members(g *group.Group, im *metadata.Image) (all []Member) {
 	return all
 }
 
-func assignmentByTopicName(assigned roster.Partitions, im *metadata.Image) map[string][]int32 {
+func assignmentByTopicName(assigned membership.Partitions, im *metadata.Image) map[string][]int32 {
 	topics := map[string][]int32{}
 	for id, partitions := range assigned {
 		if t, ok := im.TopicByID(id); ok {

@@ -1,4 +1,4 @@
-package readmodel
+package clusterview
 
 import (
 	"log/slog"
@@ -15,7 +15,7 @@ import (
 
 // After a coordinator failover, the offsets of a deleted topic can remain until they expire.
 func TestOffsetOfDeletedTopicIsIgnoredAfterRecreation(t *testing.T) {
-	dirs := logkit.OpenDirs(t, storage.DirsOptions{})
+	dirs := replicatest.OpenDirs(t, storage.DirsOptions{})
 	defer func() { _ = dirs.Close() }()
 	set := replica.NewSet(replica.Options{BrokerID: 1, Dirs: dirs, Logger: slog.New(slog.DiscardHandler)})
 	m := &Service{o: Options{Wall: time.Now, Groups: coordinator.New(coordinator.Options{BrokerID: 1, Set: set})}}

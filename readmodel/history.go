@@ -1,4 +1,4 @@
-package readmodel
+package clusterview
 
 import (
 	"context"
@@ -31,7 +31,7 @@ func minuteOf(t time.Time) int32 { return int32(t.Unix() / 60) }
 const largeHistoryAge = 35 * time.Second
 
 func (m *Service) runHistoryLoop(ctx context.Context) {
-	for tick.Sleep(ctx.Done(), tick.UntilTick(time.Now(), time.Minute)) {
+	for timeutil.Sleep(ctx.Done(), timeutil.UntilTick(time.Now(), time.Minute)) {
 		now, age := time.Now(), maxReportAge
 		if m.lastViewIfLarge() != nil {
 			age = largeHistoryAge

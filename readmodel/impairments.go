@@ -1,4 +1,4 @@
-package readmodel
+package clusterview
 
 import (
 	"fmt"
@@ -14,17 +14,17 @@ import (
 
 // DescribeImpairments joins the controller's verdict with the metadata. It leaves out the brokers
 // that are simply down, and their links.
-func DescribeImpairments(s impair.State, im *metadata.Image, now time.Time) *private.Impairments {
-	out := &private.Impairments{NamedOnly: s.ReportOnly}
+func DescribeImpairments(s impairment.State, im *metadata.Image, now time.Time) *kctlmsg.Impairments {
+	out := &kctlmsg.Impairments{NamedOnly: s.ReportOnly}
 	serves := func(id metadata.BrokerID) bool {
 		b, ok := im.Broker(id)
 		return ok && !b.Fenced
 	}
-	causes := map[metadata.BrokerID]impair.Cause{}
+	causes := map[metadata.BrokerID]impairment.Cause{}
 	for _, b := range s.Brokers {
-		if serves(b.ID) || b.Cause == impair.Unreachable && !b.Recovering {
+		if serves(b.ID) || b.Cause == impairment.Unreachable && !b.Recovering {
 			causes[b.ID] = b.Cause
-			out.Brokers = append(out.Brokers, private.ImpairedBroker{
+			out.Brokers = append(out.Brokers, kctlmsg.ImpairedBroker{
 				ID: int32(b.ID), Cause: string(b.Cause), Evidence: b.Evidence, Recovering: b.Recovering,
 				ForMs: max(0, now.Sub(b.Since).Milliseconds()),
 			})
@@ -33,7 +33,7 @@ func DescribeImpairments(s impair.State, im *metadata.Image, now time.Time) *pri
 	runs := func(id metadata.BrokerID) bool { return serves(id) || causes[id] != "" }
 	for _, l := range s.Links {
 		if runs(l.A) && runs(l.B) {
-			out.Links = append(out.Links, private.ImpairedLink{
+			out.Links = append(out.Links, kctlmsg.ImpairedLink{
 				A: int32(l.A), B: int32(l.B), Cause: string(l.Cause), Recovering: l.Recovering,
 				Blamed: blamedEnd(l, causes), Blocked: countBlocked(l, im),
 			})
@@ -43,8 +43,8 @@ func DescribeImpairments(s impair.State, im *metadata.Image, now time.Time) *pri
 }
 
 // blamedEnd returns the end whose cause explains a bad link best. A disk explains none.
-func blamedEnd(l impair.Link, causes map[metadata.BrokerID]impair.Cause) int32 {
-	for _, cause := range []impair.Cause{impair.Unreachable, impair.PacketLoss, impair.MetadataBehind, impair.CPUStarved} {
+func blamedEnd(l impairment.Link, causes map[metadata.BrokerID]impairment.Cause) int32 {
+	for _, cause := range []impairment.Cause{impairment.Unreachable, impairment.PacketLoss, impairment.MetadataBehind, impairment.CPUStarved} {
 		switch cause {
 		case causes[l.A]:
 			return int32(l.A)
@@ -52,11 +52,11 @@ func blamedEnd(l impair.Link, causes map[metadata.BrokerID]impair.Cause) int32 {
 			return int32(l.B)
 		}
 	}
-	return private.NeitherBroker
+	return kctlmsg.NeitherBroker
 }
 
-func countBlocked(l impair.Link, im *metadata.Image) (n int) {
-	if l.Cause != impair.Unreachable || l.Recovering {
+func countBlocked(l impairment.Link, im *metadata.Image) (n int) {
+	if l.Cause != impairment.Unreachable || l.Recovering {
 		return 0
 	}
 	for t := range im.Topics() {
@@ -79,11 +79,11 @@ var (
 )
 
 // impairmentGauges reports a verdict.
-func impairmentGauges(s impair.State, im *metadata.Image, gauge func(*prometheus.Desc, float64, ...string)) {
-	ofLinks := []impair.Cause{impair.Unreachable, impair.PacketLoss}
-	ofBrokers := []impair.Cause{
-		impair.LogDirUnwritable, impair.MetadataUnwritable, impair.ClockSkew,
-		impair.Unreachable, impair.PacketLoss, impair.MetadataBehind, impair.SlowDisk, impair.SlowNetwork, impair.CPUStarved,
+func impairmentGauges(s impairment.State, im *metadata.Image, gauge func(*prometheus.Desc, float64, ...string)) {
+	ofLinks := []impairment.Cause{impairment.Unreachable, impairment.PacketLoss}
+	ofBrokers := []impairment.Cause{
+		impairment.LogDirUnwritable, impairment.MetadataUnwritable, impairment.ClockSkew,
+		impairment.Unreachable, impairment.PacketLoss, impairment.MetadataBehind, impairment.SlowDisk, impairment.SlowNetwork, impairment.CPUStarved,
 	}
 	described := DescribeImpairments(s, im, time.Time{})
 	for _, b := range im.Brokers() {
@@ -94,7 +94,7 @@ func impairmentGauges(s impair.State, im *metadata.Image, gauge func(*prometheus
 		for _, cause := range ofLinks {
 			n := 0
 			for _, l := range described.Links {
-				n += oneIf(l.Blamed == private.NeitherBroker && l.Involves(int32(b.ID)) && l.Cause == string(cause))
+				n += oneIf(l.Blamed == kctlmsg.NeitherBroker && l.Involves(int32(b.ID)) && l.Cause == string(cause))
 			}
 			gauge(linksDesc, float64(n), fmt.Sprint(b.ID), string(cause))
 		}

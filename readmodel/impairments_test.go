@@ -1,4 +1,4 @@
-package readmodel
+package clusterview
 
 import (
 	"fmt"
@@ -33,13 +33,13 @@ func threeBrokers(t *testing.T) *metadata.Image {
 
 // A leader that has lapsed, or cannot reach its ISR, fails `cluster health`.
 func TestImpairedLinksReportCauseAndBlockedPartitions(t *testing.T) {
-	got := DescribeImpairments(impair.State{
-		Brokers: []impair.Broker{{ID: 1, Cause: impair.SlowDisk}, {ID: 3, Cause: impair.Unreachable}},
-		Links: []impair.Link{
-			{A: 1, B: 2, Cause: impair.Unreachable},
-			{A: 1, B: 3, Cause: impair.Unreachable},
-			{A: 2, B: 3, Cause: impair.Unreachable, Recovering: true},
-			{A: 2, B: 4, Cause: impair.Unreachable},
+	got := DescribeImpairments(impairment.State{
+		Brokers: []impairment.Broker{{ID: 1, Cause: impairment.SlowDisk}, {ID: 3, Cause: impairment.Unreachable}},
+		Links: []impairment.Link{
+			{A: 1, B: 2, Cause: impairment.Unreachable},
+			{A: 1, B: 3, Cause: impairment.Unreachable},
+			{A: 2, B: 3, Cause: impairment.Unreachable, Recovering: true},
+			{A: 2, B: 4, Cause: impairment.Unreachable},
 		},
 	}, threeBrokers(t), time.Time{})
 	const want = "[{1 2 unreachable false -1 2} {1 3 unreachable false 3 1} {2 3 unreachable true 3 0}]"
@@ -49,13 +49,13 @@ func TestImpairedLinksReportCauseAndBlockedPartitions(t *testing.T) {
 }
 
 func TestEmptyImpairmentsSurviveGobEncoding(t *testing.T) {
-	r, err := decode[*report](encode(&report{Node: private.Node{Impairments: &private.Impairments{}}}, nil))
+	r, err := decode[*report](encode(&report{Node: kctlmsg.Node{Impairments: &kctlmsg.Impairments{}}}, nil))
 	if err != nil || r.Node.Impairments == nil {
 		t.Fatal(r, err)
 	}
 }
 
-func gaugesOf(s impair.State, im *metadata.Image, of *prometheus.Desc) map[string]float64 {
+func gaugesOf(s impairment.State, im *metadata.Image, of *prometheus.Desc) map[string]float64 {
 	series := map[string]float64{}
 	impairmentGauges(s, im, func(d *prometheus.Desc, value float64, labels ...string) {
 		if d == of {
@@ -72,11 +72,11 @@ func TestEachImpairmentCauseHasMetricAndOneAlert(t *testing.T) {
 		t.Fatal("no alert reads the metric", err)
 	}
 	excluded := regexp.MustCompile("^(" + string(selector[1]) + ")$")
-	for cause, isDisk := range map[impair.Cause]bool{
-		impair.Unreachable: false, impair.MetadataBehind: false, impair.PacketLoss: false, impair.SlowDisk: false,
-		impair.SlowNetwork: false, impair.CPUStarved: false, impair.MetadataUnwritable: true, impair.LogDirUnwritable: true,
+	for cause, isDisk := range map[impairment.Cause]bool{
+		impairment.Unreachable: false, impairment.MetadataBehind: false, impairment.PacketLoss: false, impairment.SlowDisk: false,
+		impairment.SlowNetwork: false, impairment.CPUStarved: false, impairment.MetadataUnwritable: true, impairment.LogDirUnwritable: true,
 	} {
-		s := impair.State{Brokers: []impair.Broker{{ID: 2, Cause: cause}}}
+		s := impairment.State{Brokers: []impairment.Broker{{ID: 2, Cause: cause}}}
 		got := gaugesOf(s, threeBrokers(t), impairedDesc)
 		if got["2 "+string(cause)] != 1 || got["1 "+string(cause)] != 0 {
 			t.Errorf("%s: %v", cause, got)
@@ -85,9 +85,9 @@ func TestEachImpairmentCauseHasMetricAndOneAlert(t *testing.T) {
 			t.Errorf("%s has no alert, or two", cause)
 		}
 	}
-	got := gaugesOf(impair.State{
-		Brokers: []impair.Broker{{ID: 3, Cause: impair.PacketLoss}},
-		Links:   []impair.Link{{A: 1, B: 2, Cause: impair.PacketLoss}, {A: 1, B: 3, Cause: impair.PacketLoss}},
+	got := gaugesOf(impairment.State{
+		Brokers: []impairment.Broker{{ID: 3, Cause: impairment.PacketLoss}},
+		Links:   []impairment.Link{{A: 1, B: 2, Cause: impairment.PacketLoss}, {A: 1, B: 3, Cause: impairment.PacketLoss}},
 	}, threeBrokers(t), linksDesc)
 	if got["1 packet-loss"] != 1 || got["2 packet-loss"] != 1 || got["3 packet-loss"] != 0 {
 		t.Errorf("links: %v", got)

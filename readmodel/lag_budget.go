@@ -1,4 +1,4 @@
-package readmodel
+package clusterview
 
 import (
 	"cmp"
@@ -38,7 +38,7 @@ func budgetEntryOf(g *group.Group, im *metadata.Image, nowMs int64) budgetEntry 
 	a := g.Activity()
 	c := budgetEntry{
 		id: g.ID(), usedMs: g.LastUsedMs(), cost: len(coordinator.SharePartitions(g)),
-		live:    g.MemberCount() > 0 || !a.Joined && a.RanLong() && nowMs-a.LastMs <= private.CommitGapMs,
+		live:    g.MemberCount() > 0 || !a.Joined && a.RanLong() && nowMs-a.LastMs <= kctlmsg.CommitGapMs,
 		mayWarn: a.Established() || a.ExpectedToReturn() || g.HasLostRecords() || g.Type() == group.Share,
 	}
 	count := func(topic string) {

@@ -1,4 +1,4 @@
-package readmodel
+package clusterview
 
 import (
 	"testing"
@@ -43,8 +43,8 @@ func TestLagBudgetPrioritizesLiveGroups(t *testing.T) {
 func TestGroupWithSuccessorIsMarkedReplaced(t *testing.T) {
 	const hour = 3_600_000
 	ran := func(id string, firstMs int64) Group {
-		a := private.Activity{FirstMs: firstMs, LastMs: firstMs + hour, RanMs: hour, Joined: true}
-		return Group{ID: id, Progress: private.GroupProgress{Activity: a}}
+		a := kctlmsg.Activity{FirstMs: firstMs, LastMs: firstMs + hour, RanMs: hour, Joined: true}
+		return Group{ID: id, Progress: kctlmsg.GroupProgress{Activity: a}}
 	}
 	groups := []Group{
 		ran("cache-0a1b2c3d", hour), ran("cache-99e8d7c6", 2*hour+1000), ran("shop-1", hour), ran("shop-2", 2*hour),

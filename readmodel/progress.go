@@ -1,4 +1,4 @@
-package readmodel
+package clusterview
 
 import (
 	"cmp"
@@ -70,7 +70,7 @@ type offsetSum struct{ partitions, sum int64 }
 type sample struct {
 	partitions    int
 	end, lag      int64
-	byAge, bySize float64 // see private.RetentionUsage
+	byAge, bySize float64 // see kctlmsg.RetentionUsage
 }
 
 // dropUnmeasured forgets the groups that were not measured since the last sweep.
@@ -86,7 +86,7 @@ func (ts *progressTracker) dropUnmeasured() {
 
 // observe adds a measurement of a group in each of its topics to p, with the values that come from
 // comparing it with earlier measurements. It returns the group's habit from now on.
-func (ts *progressTracker) observe(p *private.GroupProgress, topics []observation) private.TypicalCommitDelay {
+func (ts *progressTracker) observe(p *kctlmsg.GroupProgress, topics []observation) kctlmsg.TypicalCommitDelay {
 	if len(topics) == 0 {
 		return p.Activity.Habit
 	}
@@ -108,7 +108,7 @@ func (ts *progressTracker) observe(p *private.GroupProgress, topics []observatio
 }
 
 // observe reports whether the group has moved an offset since the last measurement.
-func (t *progressHistory) observe(p *private.GroupProgress, o *observation) (moved bool) {
+func (t *progressHistory) observe(p *kctlmsg.GroupProgress, o *observation) (moved bool) {
 	t.used, o.WatchedMs = true, p.AtMs-t.since
 	moved = o.offsets.partitions == t.offsets.partitions && o.offsets.sum > t.offsets.sum
 	t.offsets = o.offsets
@@ -125,7 +125,7 @@ func (t *progressHistory) observe(p *private.GroupProgress, o *observation) (mov
 
 // deriveRates fills in the rates. For a group that commits rarely, they are right only from one commit
 // to another.
-func (t *progressHistory) deriveRates(p *private.GroupProgress, o *observation, moved bool) {
+func (t *progressHistory) deriveRates(p *kctlmsg.GroupProgress, o *observation, moved bool) {
 	now := time.UnixMilli(p.AtMs)
 	if moved {
 		c := *o
@@ -160,7 +160,7 @@ func (o *observation) deriveProgress(w *window[sample], now time.Time) {
 
 // observation is one measurement of a group in a topic.
 type observation struct {
-	private.TopicProgress
+	kctlmsg.TopicProgress
 	sample  sample
 	id      uuid.UUID
 	offsets offsetSum
@@ -227,7 +227,7 @@ func (s *groupState) subscribes(topic string) bool {
 }
 
 // locks sums up the locks of a share group in all its topics.
-func (s *groupState) locks() (all private.LockStats) {
+func (s *groupState) locks() (all kctlmsg.LockStats) {
 	for _, p := range slices.Concat(s.probes...) {
 		if p != nil {
 			all.Add(p.found.Queue.Locks)
@@ -237,10 +237,10 @@ func (s *groupState) locks() (all private.LockStats) {
 }
 
 // checkDeadLetters says what is wrong with a share group's dead-letter topic, if anything.
-func (m *Service) checkDeadLetters(im *metadata.Image, g *groupState) private.DeadLetterTopic {
+func (m *Service) checkDeadLetters(im *metadata.Image, g *groupState) kctlmsg.DeadLetterTopic {
 	conf := m.o.Groups.Config(g.ID).Share.DeadLetters
 	if conf.Topic == "" {
-		return private.DeadLetterTopic{}
+		return kctlmsg.DeadLetterTopic{}
 	}
 	_, exists := im.Topic(conf.Topic)
 	read := slices.ContainsFunc(g.metadata, func(t *metadata.Topic) bool { return t.Name == conf.Topic })
@@ -261,7 +261,7 @@ func (s *lagMeasurement) observe(o *observation, g *groupState, topic int) {
 		if stored, ok := g.shareStates[group.TopicPartition{Topic: t.Name, Partition: int32(i)}]; ok {
 			at.Done, at.Queue.Discarded = stored.Complete, stored.Discarded
 			lost := at.Discarded(s.now).Deleted
-			g.addMissed(t.Name, private.MissedRecords{Records: lost.Records, LastMs: lost.LastMs})
+			g.addMissed(t.Name, kctlmsg.MissedRecords{Records: lost.Records, LastMs: lost.LastMs})
 		}
 		if !measured || g.unreadable {
 			o.Unmeasured++
@@ -281,7 +281,7 @@ func (s *lagMeasurement) observe(o *observation, g *groupState, topic int) {
 		}
 	}
 	if readsUncommitted {
-		o.Held = private.WaitingPartition{}
+		o.Held = kctlmsg.WaitingPartition{}
 		for i := range positions {
 			positions[i].Held = false
 		}
@@ -312,7 +312,7 @@ func (s *lagMeasurement) observeUnread(o *observation, in metadata.TxnPartition,
 	}
 	o.BySize.Used = max(o.BySize.Used, float64(log.Size)*float64(needed)/float64(max(1, log.End-log.Start)))
 	deliverable := at.NextIsDue() && (!at.Queue.Full || at.Queue.Paused == 0)
-	if deliverable || at.Queue.OverdueMs >= lag.UnusualDelayMs(private.TypicalCommitDelay{}) {
+	if deliverable || at.Queue.OverdueMs >= lag.UnusualDelayMs(kctlmsg.TypicalCommitDelay{}) {
 		if o.waiting == nil {
 			o.waiting = map[int32]pendingOffset{}
 		}
@@ -326,14 +326,14 @@ func (o *observation) findSlowest(positions []Position) {
 		return
 	}
 	var lags []int64
-	var slowest private.WaitingPartition
+	var slowest kctlmsg.WaitingPartition
 	for i, p := range positions {
 		if !p.Committed.Known() || !p.TimeLagMs.Known() {
 			continue
 		}
 		lags = append(lags, int64(p.TimeLagMs))
 		if int64(p.TimeLagMs) == o.TimeLagMs && slowest.Partitions == 0 {
-			slowest = private.WaitingPartition{Partitions: 1, Partition: int32(i), Offset: int64(p.Committed)}
+			slowest = kctlmsg.WaitingPartition{Partitions: 1, Partition: int32(i), Offset: int64(p.Committed)}
 		}
 	}
 	if others := len(lags) - 1; others > 0 {
@@ -345,8 +345,8 @@ func (o *observation) findSlowest(positions []Position) {
 // describeOpenTxn describes the open transaction that begins at a record. Its start is the later of
 // the record's timestamp and the transaction's start time: a producer may set any timestamp, and
 // the transaction may have begun in another partition.
-func (s *lagMeasurement) describeOpenTxn(in metadata.TxnPartition, first lag.NextRecord) private.WaitingPartition {
-	held := private.WaitingPartition{Partition: in.Partition, Offset: first.Offset, SinceMs: first.Timestamp}
+func (s *lagMeasurement) describeOpenTxn(in metadata.TxnPartition, first lag.NextRecord) kctlmsg.WaitingPartition {
+	held := kctlmsg.WaitingPartition{Partition: in.Partition, Offset: first.Offset, SinceMs: first.Timestamp}
 	if s.openTxns == nil {
 		s.openTxns = map[int64]*metadata.Txn{}
 		for t := range s.im.ActiveTxns() {
@@ -386,7 +386,7 @@ func (o *observation) setRetentionRisk(limit config.Retention, waits time.Durati
 		o.Queue.WaitsMs, o.Queue.RetentionMs = waits.Milliseconds(), limit.Age.Milliseconds()
 	}
 	if seconds := (limit.Age - waits).Seconds(); seconds > 0 && o.Lag > o.Uncommitted {
-		o.ByAge = private.RetentionUsage{Used: float64(o.TimeLagMs) / 1000 / seconds, PerSecond: 1 / seconds}
+		o.ByAge = kctlmsg.RetentionUsage{Used: float64(o.TimeLagMs) / 1000 / seconds, PerSecond: 1 / seconds}
 		o.ByAge.Limit = limit.Age.Milliseconds()
 	}
 	if limit.Bytes > 0 {
@@ -397,7 +397,7 @@ func (o *observation) setRetentionRisk(limit config.Retention, waits time.Durati
 }
 
 // rebalancesWithMemberLoss returns the recent rebalances in which the group lost a member.
-func rebalancesWithMemberLoss(g *group.Group, now time.Time) (all []private.Rebalance) {
+func rebalancesWithMemberLoss(g *group.Group, now time.Time) (all []kctlmsg.Rebalance) {
 	for _, r := range g.History() {
 		left := r.Cause == group.CauseLeft && g.Type() != group.Share // a worker that leaves interrupts nobody
 		lost := r.Late != "" || left || r.Cause == group.CauseSessionTimeout
@@ -409,8 +409,8 @@ func rebalancesWithMemberLoss(g *group.Group, now time.Time) (all []private.Reba
 }
 
 // DescribeRebalance converts a rebalance for kctl.
-func DescribeRebalance(r group.Rebalance) private.Rebalance {
-	return private.Rebalance{
+func DescribeRebalance(r group.Rebalance) kctlmsg.Rebalance {
+	return kctlmsg.Rebalance{
 		Generation: r.Generation, Cause: string(r.Cause), Member: r.Member, Reason: r.Reason, StartedMs: r.Started,
 		TookMs: r.Took.Milliseconds(), Members: r.Members, Removed: r.Removed, Late: r.Late,
 	}

@@ -1,4 +1,4 @@
-package readmodel
+package clusterview
 
 import (
 	"context"
@@ -32,7 +32,7 @@ const (
 
 // report is the state of one broker.
 type report struct {
-	Node      private.Node
+	Node      kctlmsg.Node
 	Topics    map[uuid.UUID]topicReport
 	Groups    []Group
 	Loading   bool     // some groups are missing from the report

@@ -1,4 +1,4 @@
-package readmodel
+package clusterview
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-// Package readmodel gives each broker a view of the whole cluster, for the console, the metrics and kctl.
+// Package clusterview gives each broker a view of the whole cluster, for the console, the metrics and kctl.
 //
 // Each broker writes a report of its replicas and groups. A View joins the reports with the
 // metadata. Both are computed on demand and shared between callers; without callers, they are
@@ -8,7 +8,7 @@
 // To say why a group lags, its coordinator compares the measurements that are taken anyway, so the
 // explanation stores nothing and costs an idle broker nothing. A report also says how much the
 // disks grew in the last minute, so that the doctor need not wait for a second look.
-package readmodel
+package clusterview
 
 import (
 	"context"
@@ -47,13 +47,13 @@ type Options struct {
 	Set       *replica.Set
 	Groups    *coordinator.Coordinator
 	Telemetry *telemetry.Receiver
-	Node      func() private.Node
+	Node      func() kctlmsg.Node
 	Security  func() Security
 	Server    func() *protocol.Server // of the client listeners
 	// Impairments is cluster.Member.Impairments.
-	Impairments func() (impair.State, bool)
+	Impairments func() (impairment.State, bool)
 	// Peer returns another broker.
-	Peer         func(metadata.BrokerID) private.Requester
+	Peer         func(metadata.BrokerID) kctlmsg.Requester
 	HistoryBytes int64
 	Wall         func() time.Time // the clock of record timestamps
 	Registry     prometheus.Registerer
@@ -164,9 +164,9 @@ func (m *Service) buildView(ctx context.Context, since time.Time) (*View, time.T
 
 // Lags returns freshly measured consumer lag for kctl. The caller must remove from each group's
 // Progress what the user's ACLs hide.
-func (m *Service) Lags(ctx context.Context, q private.LagsRequest, seesGroup, seesTopic func(string) bool) private.Lags {
+func (m *Service) Lags(ctx context.Context, q kctlmsg.LagsRequest, seesGroup, seesTopic func(string) bool) kctlmsg.Lags {
 	groups, complete := m.freshGroups(ctx, q, seesGroup)
-	a := private.Lags{Groups: map[string]private.TotalLag{}, Partial: !complete}
+	a := kctlmsg.Lags{Groups: map[string]kctlmsg.TotalLag{}, Partial: !complete}
 	for _, g := range groups {
 		if !g.Progress.Dormant && (g.Progress.Unsure || lag.StallUndecided(&g.Progress)) {
 			a.Unsure = append(a.Unsure, g.ID)
@@ -175,7 +175,7 @@ func (m *Service) Lags(ctx context.Context, q private.LagsRequest, seesGroup, se
 			a.LeftOut, a.LiveLeftOut = a.LeftOut+1, a.LiveLeftOut+oneIf(g.Members > 0)
 			continue
 		}
-		var total private.TotalLag
+		var total kctlmsg.TotalLag
 		for _, t := range g.Topics {
 			if t.Offsets+t.Assigned > 0 && seesTopic(t.Topic) {
 				total.Topics, total.Lag, total.TimeLagMs = total.Topics+1, total.Lag+int64(t.Lag), max(total.TimeLagMs, int64(t.TimeLagMs))
@@ -201,7 +201,7 @@ const largeClusterPartitions = 10_000
 
 // freshGroups measures the lag of the groups that the request names. If it names none, it returns
 // all groups, of which some may be left out.
-func (m *Service) freshGroups(ctx context.Context, q private.LagsRequest, sees func(string) bool) ([]*Group, bool) {
+func (m *Service) freshGroups(ctx context.Context, q kctlmsg.LagsRequest, sees func(string) bool) ([]*Group, bool) {
 	if len(q.Groups) > 0 {
 		ids := slices.Compact(slices.Sorted(slices.Values(q.Groups)))
 		named := len(ids)

@@ -1,4 +1,4 @@
-package readmodel
+package clusterview
 
 import (
 	"cmp"
@@ -25,7 +25,7 @@ type stallDetector struct {
 
 // backdatePending lets a new coordinator go on with the waits that the stored activity and the records'
 // timestamps both show.
-func (o *observation) backdatePending(p *private.GroupProgress) {
+func (o *observation) backdatePending(p *kctlmsg.GroupProgress) {
 	unchangedMs := p.AtMs - cmp.Or(p.Activity.MovedMs, p.Activity.LastMs)
 	for partition, w := range o.waiting {
 		w.sinceMs -= max(0, min(w.ageMs, unchangedMs))
@@ -34,14 +34,14 @@ func (o *observation) backdatePending(p *private.GroupProgress) {
 }
 
 // observe fills in Waiting and Stuck.
-func (ws *stallDetector) observe(p *private.GroupProgress, o *observation) {
+func (ws *stallDetector) observe(p *kctlmsg.GroupProgress, o *observation) {
 	for _, partition := range slices.Sorted(maps.Keys(o.waiting)) {
 		w := o.waiting[partition]
 		if before, ok := ws.of[partition]; ok && before.offset == w.offset {
 			w.sinceMs = min(w.sinceMs, before.sinceMs)
 		}
 		o.waiting[partition] = w
-		one := private.WaitingPartition{Partition: partition, Offset: w.offset, SinceMs: w.sinceMs}
+		one := kctlmsg.WaitingPartition{Partition: partition, Offset: w.offset, SinceMs: w.sinceMs}
 		addWaitingPartition(&o.Waiting, one)
 		o.positions[partition].Waiting = true
 		if o.Subscribed && !w.held && p.AtMs-max(w.sinceMs, p.Activity.BackMs) >= lag.UnusualDelayMs(p.Activity.Habit) {
@@ -57,7 +57,7 @@ func (ws *stallDetector) observe(p *private.GroupProgress, o *observation) {
 }
 
 // updateStalled fills in Stalled. A stall ends only with its waits, whatever the members do meanwhile.
-func (ws *stallDetector) updateStalled(p *private.GroupProgress, o *observation) {
+func (ws *stallDetector) updateStalled(p *kctlmsg.GroupProgress, o *observation) {
 	o.Stalled = o.Waiting.Partitions > 0 && o.Waiting.SinceMs <= ws.stalledMs
 	switch {
 	case o.Stalled:
@@ -69,7 +69,7 @@ func (ws *stallDetector) updateStalled(p *private.GroupProgress, o *observation)
 }
 
 // addWaitingPartition counts a partition, and keeps the details of the one that has stood still for longest.
-func addWaitingPartition(all *private.WaitingPartition, one private.WaitingPartition) {
+func addWaitingPartition(all *kctlmsg.WaitingPartition, one kctlmsg.WaitingPartition) {
 	one.Partitions = all.Partitions + 1
 	if all.Partitions == 0 || one.SinceMs < all.SinceMs {
 		*all = one

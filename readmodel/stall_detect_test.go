@@ -1,4 +1,4 @@
-package readmodel
+package clusterview
 
 import (
 	"strings"
@@ -12,9 +12,9 @@ import (
 // member (a), has nothing to read (q), has no leader (l), or has got a new coordinator (n).
 func stallsOf(minutes string) (stalls string) {
 	ts := progressTracker{of: map[trackKey]*progressHistory{}}
-	a, offset := private.Activity{Joined: true, OnceLong: true}, int64(0)
+	a, offset := kctlmsg.Activity{Joined: true, OnceLong: true}, int64(0)
 	for i, event := range minutes {
-		p := private.GroupProgress{AtMs: int64(i+1) * 60_000, Members: oneIf(event != 'a')}
+		p := kctlmsg.GroupProgress{AtMs: int64(i+1) * 60_000, Members: oneIf(event != 'a')}
 		switch event {
 		case 'c':
 			offset, a.MovedMs = offset+1, p.AtMs

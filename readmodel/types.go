@@ -1,4 +1,4 @@
-package readmodel
+package clusterview
 
 import (
 	"strconv"
@@ -103,7 +103,7 @@ type Broker struct {
 	Rates
 	Size        Count          `json:"size_bytes"`
 	Connections Count          `json:"connections"`
-	Node        *private.Node  `json:"node"` // nil if Silent
+	Node        *kctlmsg.Node  `json:"node"` // nil if Silent
 	Requests    []RequestStats `json:"requests"`
 	Security    Security       `json:"security"`
 }
@@ -115,7 +115,7 @@ type Security struct {
 }
 
 // Certificate describes the TLS certificate that a listener uses.
-type Certificate private.Certificate
+type Certificate kctlmsg.Certificate
 
 // AuthFailures counts the failed logins since the broker started.
 type AuthFailures struct {
@@ -169,7 +169,7 @@ type Group struct {
 	TimeLagMs    Count      `json:"time_lag_ms"`
 	Topics       []TopicLag `json:"topics"` // by name
 	// Progress is not filtered by the user's ACLs; no part of a View is.
-	Progress private.GroupProgress `json:"-"`
+	Progress kctlmsg.GroupProgress `json:"-"`
 }
 
 // TopicLag is a group's progress in a topic that it subscribes to or has offsets in.
@@ -201,7 +201,7 @@ type Position struct {
 	Lag       Count `json:"lag"`
 	TimeLagMs Count `json:"time_lag_ms"`
 	// These say whether the partition is counted in the field of the same name in
-	// private.TopicProgress.
+	// kctlmsg.TopicProgress.
 	Waiting, Stuck, Held bool `json:"-"`
 }
 

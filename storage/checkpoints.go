@@ -77,7 +77,7 @@ func (p *syncProgress) add(n int64) {
 	if p.bytes.Add(n) < recoveryPointBytes {
 		return
 	}
-	tick.Wake(p.wake)
+	timeutil.Wake(p.wake)
 }
 
 // resetIfAtLeast resets the count and returns true if at least n bytes were synced. Otherwise it

@@ -38,7 +38,7 @@ func (o CleanerOptions) withDefaults() *CleanerOptions {
 // SetCleaner replaces the cleaner's options: the rate at once, the others from the next pass on.
 func (d *Dirs) SetCleaner(o CleanerOptions) {
 	d.cleaner.configure(o.withDefaults())
-	tick.Wake(d.cleaner.wake)
+	timeutil.Wake(d.cleaner.wake)
 }
 
 // cleaner chooses the logs to compact and runs the passes; commitlog.Compactor does the compaction
@@ -52,8 +52,8 @@ type cleaner struct {
 	*env
 	options atomic.Pointer[CleanerOptions]
 	wake    chan struct{}
-	limiter pace.Limiter  // limits the I/O of all passes together
-	dirty   atomic.Uint64 // largest dirty ratio at the last check
+	limiter ratelimit.Limiter // limits the I/O of all passes together
+	dirty   atomic.Uint64     // largest dirty ratio at the last check
 
 	mu struct {
 		sync.Mutex
@@ -185,7 +185,7 @@ func (c *cleaner) cleanFailed(l *commitlog.Log, err error, o *CleanerOptions) {
 
 func (c *cleaner) setFailure(l *commitlog.Log, err error) {
 	l.Compactor().SetFailure(err)
-	c.report(failing.Compaction, l, err)
+	c.report(taskhealth.Compaction, l, err)
 }
 
 func (c *cleaner) postpone(l *commitlog.Log, r backoff) {

@@ -76,7 +76,7 @@ func (r *testHost) startWithRecords() (*Dirs, *commitlog.Log) {
 func rejoin(d *Dirs) error {
 	err := d.ConfirmRun()
 	for _, l := range d.table.logsOf(d.dirs[0]) {
-		err = errors.Join(err, l.ChangeMark(func(mark.Mark) mark.Mark { return mark.Mark{} }))
+		err = errors.Join(err, l.ChangeMark(func(incomplete.Mark) incomplete.Mark { return incomplete.Mark{} }))
 	}
 	return err
 }
@@ -258,7 +258,7 @@ func TestSuspectedLossPersistsAfterRegistration(t *testing.T) {
 			r.must(d.ConfirmRun())
 			r.close(d)
 			d = r.start()
-			if r.log(d, orders, 1).Mark().Causes != mark.Suspect || len(d.RunHistory().SuspectedLosses) == 0 {
+			if r.log(d, orders, 1).Mark().Causes != incomplete.Suspect || len(d.RunHistory().SuspectedLosses) == 0 {
 				t.Fatalf("%s, killed at %d: no doubt", name, n)
 			}
 			r.must(rejoin(d))

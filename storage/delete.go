@@ -193,7 +193,7 @@ func (r *deletionQueue) add(x deletedDir) {
 	r.mu.Lock()
 	r.mu.dirs = append(r.mu.dirs, x)
 	r.mu.Unlock()
-	tick.Wake(r.wake)
+	timeutil.Wake(r.wake)
 }
 
 // skipDelays ends the delay of the directories that wait.
@@ -203,7 +203,7 @@ func (r *deletionQueue) skipDelays() {
 	for i, x := range r.mu.dirs {
 		if !x.failed {
 			r.mu.dirs[i].due = time.Time{}
-			tick.Wake(r.wake)
+			timeutil.Wake(r.wake)
 		}
 	}
 }
@@ -212,7 +212,7 @@ func (r *deletionQueue) postpone(tp files.TopicPartition) {
 	r.mu.Lock()
 	r.mu.postponed = append(r.mu.postponed, tp)
 	r.mu.Unlock()
-	tick.Wake(r.wake)
+	timeutil.Wake(r.wake)
 }
 
 func (r *deletionQueue) takePostponed() (all []files.TopicPartition) {

@@ -29,10 +29,10 @@ type directory struct {
 	lock           io.Closer
 	disk           vfs.Disk // nil if the file system cannot be synced as a whole; opened before any log
 	id             uuid.UUID
-	root           fs.FileInfo      // what path led to at the start
-	device         string           // see vfs.Device
-	queue          *diskqueue.Queue // nil if the directory was offline at the start
-	offlineHandled atomic.Bool      // takeOffline has done its work
+	root           fs.FileInfo    // what path led to at the start
+	device         string         // see vfs.Device
+	queue          *iosched.Queue // nil if the directory was offline at the start
+	offlineHandled atomic.Bool    // takeOffline has done its work
 
 	scanned           bool // the directory was readable at start, so its partitions are known
 	clean             bool // the last run ended with a clean shutdown

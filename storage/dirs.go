@@ -109,13 +109,13 @@ func newDirs(o DirsOptions) *Dirs {
 		failures:      make(chan *directory, len(o.Paths)),
 	}
 	d.table.mu.slots = map[files.TopicPartition]*slot{}
-	d.pendingMarks.byReplica = map[replicaID]mark.Causes{}
+	d.pendingMarks.byReplica = map[replicaID]incomplete.Causes{}
 	d.mover = mover{env: &d.env, logOptions: d.logOptions, wake: make(chan struct{}, 1)}
-	d.mover.limiter = pace.Limiter{Clock: o.Mono, Slack: minMoveSleep}
+	d.mover.limiter = ratelimit.Limiter{Clock: o.Mono, Slack: minMoveSleep}
 	d.pageCache = newPageCacheLimiter(&d.env)
 	d.storeLimits(o.DirsLimits)
 	d.cleaner = cleaner{env: &d.env, wake: make(chan struct{}, 1)}
-	d.cleaner.limiter = pace.Limiter{Clock: o.Mono, Slack: time.Millisecond}
+	d.cleaner.limiter = ratelimit.Limiter{Clock: o.Mono, Slack: time.Millisecond}
 	d.cleaner.configure(o.Cleaner.withDefaults())
 	for _, path := range o.Paths {
 		d.dirs = append(d.dirs, newDirectory(d, path))

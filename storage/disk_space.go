@@ -35,7 +35,7 @@ func (dir *directory) measureSpace() {
 		dir.deletions.skipDelays()
 	}
 	if dir.isFilling(total, free) {
-		tick.Wake(dir.retained.wake)
+		timeutil.Wake(dir.retained.wake)
 	}
 	now := dir.o.Mono()
 	dir.watch.space.DecayWriteRate(now.Sub(dir.measuredAt))

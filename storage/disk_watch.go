@@ -51,7 +51,7 @@ type diskWatch struct {
 
 func (w *diskWatch) wakeIfLowOnSpace() {
 	if w.space.RunningOut() {
-		tick.Wake(w.lowOnSpace)
+		timeutil.Wake(w.lowOnSpace)
 	}
 }
 

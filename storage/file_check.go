@@ -24,7 +24,7 @@ func fileCheckInterval(logs int) time.Duration {
 // log then fails as damaged, and stays in the manifest and the checkpoints, which tell the next
 // start what it lacks. If the log directory itself is gone, it goes offline.
 func (dir *directory) runFileChecks(ctx context.Context) {
-	for tick.Sleep(ctx.Done(), fileCheckInterval(len(dir.table.slotsOf(dir)))) && dir.checkRoot() == nil {
+	for timeutil.Sleep(ctx.Done(), fileCheckInterval(len(dir.table.slotsOf(dir)))) && dir.checkRoot() == nil {
 		for _, l := range dir.table.logsOf(dir) {
 			if ctx.Err() == nil {
 				l.CheckFiles()

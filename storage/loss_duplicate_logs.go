@@ -44,8 +44,8 @@ func (s *slot) quarantineIfDivergedFrom(served *slot) (kept bool, err error) {
 	if err = errors.Join(err, otherErr); err != nil || own.LossPoint == other.LossPoint || base <= 0 && size == 0 {
 		return false, err
 	}
-	lost := mark.Loss{
-		From: mark.UnknownOffset, To: mark.UnknownOffset, Certain: true,
+	lost := incomplete.Loss{
+		From: incomplete.UnknownOffset, To: incomplete.UnknownOffset, Certain: true,
 		Reason: "the broker found two conflicting copies of the partition in different log directories",
 	}
 	if last, err := commitlog.ReadEndOffline(fsys, s.path()); err == nil && last.End > 0 {

@@ -15,7 +15,7 @@ func TestDivergedDuplicateLogIsQuarantinedAndReported(t *testing.T) {
 		r.o.Paths = []string{"/e"}
 		d = r.start()
 		l := r.log(d, orders, 1)
-		r.must(l.ChangeMark(mark.Mark{LossPoint: mark.LossPoint{Epoch: 1}}.Merge))
+		r.must(l.ChangeMark(incomplete.Mark{LossPoint: incomplete.LossPoint{Epoch: 1}}.Merge))
 		r.fill(l, int(written))
 		r.close(d)
 		r.o.Paths = []string{"/d", "/e"}

@@ -20,9 +20,9 @@ import (
 
 // markLogs marks the logs that were found in the directory.
 func (dir *directory) markLogs(placeholders map[string]LossReport) error {
-	var all mark.Causes
+	var all incomplete.Causes
 	if dir.missedRegisteredRun() {
-		all = mark.OlderDisk
+		all = incomplete.OlderDisk
 	} else if len(dir.suspectedLosses.List()) == 0 {
 		return nil
 	}
@@ -30,7 +30,7 @@ func (dir *directory) markLogs(placeholders map[string]LossReport) error {
 	errs := make([]error, len(slots))
 	tasks.Each(dir.o.SyncWorkers, len(slots), func(i int) {
 		s := slots[i]
-		m := mark.Mark{Causes: dir.suspectedLosses.CausesFor(s.tp)}
+		m := incomplete.Mark{Causes: dir.suspectedLosses.CausesFor(s.tp)}
 		if _, whole := disproved[s.tp.String()]; !whole {
 			m.Causes |= all
 		}
@@ -79,7 +79,7 @@ func (dir *directory) updateOfflineMarker() (err error) {
 // pendingMarks remembers OpenRequest.MarkIfCreated until the log is open, which may take several attempts.
 type pendingMarks struct {
 	sync.Mutex
-	byReplica map[replicaID]mark.Causes
+	byReplica map[replicaID]incomplete.Causes
 }
 
 type replicaID struct {
@@ -95,10 +95,10 @@ func (d *Dirs) markIfCreated(j *openJob) {
 	delete(pending.byReplica, id)
 	pending.Unlock()
 	if d.unaccounted[j.r.TopicPartition] && !j.r.New {
-		causes |= mark.Suspect
+		causes |= incomplete.Suspect
 	}
 	if j.err == nil && j.slot.hint.Created {
-		j.err = j.log.ChangeMark(mark.Mark{Causes: causes}.Merge)
+		j.err = j.log.ChangeMark(incomplete.Mark{Causes: causes}.Merge)
 	}
 	if j.err != nil && causes != 0 {
 		pending.Lock()

@@ -17,18 +17,18 @@ func TestMarkSurvivesRegistrationAndPowerLoss(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		harm func(*testHost)
-		want mark.Mark
+		want incomplete.Mark
 	}{
-		"nothing":            {func(*testHost) {}, mark.Mark{}},
-		"an old copy":        {func(r *testHost) { r.o.RegisteredRun = r.id(9) }, mark.Mark{Causes: mark.OlderDisk}},
-		"a stored suspicion": {storedReason("/d had an I/O error in the last run"), mark.Mark{Causes: mark.Suspect}},
-		"a stored repair":    {storedReason("log/orders-0/ was repaired"), mark.Mark{Causes: mark.Repaired}},
-		"a stored salvage":   {storedReason("the journal of /d was damaged"), mark.Mark{Causes: mark.JournalSalvaged}},
+		"nothing":            {func(*testHost) {}, incomplete.Mark{}},
+		"an old copy":        {func(r *testHost) { r.o.RegisteredRun = r.id(9) }, incomplete.Mark{Causes: incomplete.OlderDisk}},
+		"a stored suspicion": {storedReason("/d had an I/O error in the last run"), incomplete.Mark{Causes: incomplete.Suspect}},
+		"a stored repair":    {storedReason("log/orders-0/ was repaired"), incomplete.Mark{Causes: incomplete.Repaired}},
+		"a stored salvage":   {storedReason("the journal of /d was damaged"), incomplete.Mark{Causes: incomplete.JournalSalvaged}},
 		"a repair": {func(r *testHost) {
 			r.xor(segmentPath(23), 2*batchBytes-1, 1)
 			_, err := inspect.Repair(r.disk, ordersDir, false)
 			r.must(err)
-		}, mark.Mark{Causes: mark.Repaired, Holes: mark.Range{From: 24, To: 25}}},
+		}, incomplete.Mark{Causes: incomplete.Repaired, Holes: incomplete.Range{From: 24, To: 25}}},
 	} {
 		r := newTestHost(t, 1)
 		d, _ := r.startWithRecords()
@@ -70,7 +70,7 @@ func TestQuarantineTailCanBeInterruptedAtAnyOperation(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		return errors.Join(d.ProtectStrays(r.id(1), 0), d.ReportLoss(l, mark.Loss{From: 30, To: 80}, path))
+		return errors.Join(d.ProtectStrays(r.id(1), 0), d.ReportLoss(l, incomplete.Loss{From: 30, To: 80}, path))
 	}
 	for n, crashed := 1, true; crashed; n++ {
 		r := newTestHost(t, uint64(n))

@@ -27,7 +27,7 @@ func TestReturningDiskClearsLossReportOfAnEmptyPlaceholder(t *testing.T) {
 		}
 		d = r.start()
 		l := r.log(d, orders, 1)
-		r.must(d.ReportLoss(l, mark.Loss{To: mark.UnknownOffset, Reason: mark.NewDisk.String()}, ""))
+		r.must(d.ReportLoss(l, incomplete.Loss{To: incomplete.UnknownOffset, Reason: incomplete.NewDisk.String()}, ""))
 		r.fill(l, c.written)
 		if c.crash {
 			r.must(r.disk.SyncDir("/e"))

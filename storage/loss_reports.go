@@ -23,7 +23,7 @@ import (
 // partitions and not in them, because a loss must outlive the move of a replica.
 const lossesFile = "karst.losses"
 
-// LossReport is a mark.Loss of some partition, as it is stored.
+// LossReport is a incomplete.Loss of some partition, as it is stored.
 type LossReport struct {
 	ID        string    `json:"id"`
 	Topic     string    `json:"topic"`
@@ -100,19 +100,19 @@ func (l LossReport) appendLine(text []byte) []byte {
 
 // stableID derives an id from some offsets of a log as it is now, so that a step which is repeated
 // after a crash leaves nothing twice.
-func (s *slot) stableID(l *commitlog.Log, r mark.Range) uuid.UUID {
+func (s *slot) stableID(l *commitlog.Log, r incomplete.Range) uuid.UUID {
 	sum := sha256.Sum256(fmt.Appendln(nil, s.id, s.tp, l.LastEpoch(), l.End(), r))
 	return uuid.UUID(sum[:])
 }
 
 // ReportLoss stores a loss until DismissLosses. aside is the path that QuarantineTail has returned, or
 // empty. After an error, the loss is listed only in this run.
-func (d *Dirs) ReportLoss(log *commitlog.Log, lost mark.Loss, strayPath string) error {
+func (d *Dirs) ReportLoss(log *commitlog.Log, lost incomplete.Loss, strayPath string) error {
 	return d.ReportLossWithDetails(log, lost, LossDetails{StrayPath: strayPath})
 }
 
 // ReportLossWithDetails is ReportLoss for a loss that may have witnesses.
-func (d *Dirs) ReportLossWithDetails(log *commitlog.Log, lost mark.Loss, note LossDetails) error {
+func (d *Dirs) ReportLossWithDetails(log *commitlog.Log, lost incomplete.Loss, note LossDetails) error {
 	s := d.table.slotOf(log)
 	if s == nil {
 		return commitlog.ErrSegmentReplaced
@@ -121,7 +121,7 @@ func (d *Dirs) ReportLossWithDetails(log *commitlog.Log, lost mark.Loss, note Lo
 }
 
 // ReportStrayLoss is ReportLoss for records that a stray has, of a replica that is no longer here.
-func (d *Dirs) ReportStrayLoss(s StrayLog, lost mark.Loss) error {
+func (d *Dirs) ReportStrayLoss(s StrayLog, lost incomplete.Loss) error {
 	dir, err := d.dirOfStray(s)
 	if err != nil {
 		return err
@@ -131,7 +131,7 @@ func (d *Dirs) ReportStrayLoss(s StrayLog, lost mark.Loss) error {
 
 // ReportNamedLoss is ReportLoss for something that has no log here. It replaces that name's last loss.
 func (d *Dirs) ReportNamedLoss(name, why string) (err error) {
-	lost := mark.Loss{From: mark.UnknownOffset, To: mark.UnknownOffset, Reason: why}
+	lost := incomplete.Loss{From: incomplete.UnknownOffset, To: incomplete.UnknownOffset, Reason: why}
 	for _, dir := range d.dirs {
 		if err = dir.offline(); err == nil {
 			return dir.reportLoss(name, files.TopicPartition{Topic: name}, lost, LossDetails{})
@@ -140,7 +140,7 @@ func (d *Dirs) ReportNamedLoss(name, why string) (err error) {
 	return err
 }
 
-func (dir *directory) reportLoss(id string, tp files.TopicPartition, lost mark.Loss, note LossDetails) error {
+func (dir *directory) reportLoss(id string, tp files.TopicPartition, lost incomplete.Loss, note LossDetails) error {
 	l := LossReport{
 		ID: id, Topic: tp.Topic, Partition: tp.Partition,
 		From: lost.From, To: lost.To, Certain: lost.Certain, Reason: lost.Reason, At: dir.o.Wall().UTC(),

@@ -57,7 +57,7 @@ func (dir *directory) writeFailureMarkers() {
 				}
 			}
 		}()
-		tick.Sleep(done, failureMarkerTimeout)
+		timeutil.Sleep(done, failureMarkerTimeout)
 	})
 }
 
@@ -96,7 +96,7 @@ func (s *slot) recordLateRecovery() error {
 	if run := &s.dir.start; s.hint.SameBoot || run.Previous == nil || run.MayHaveLostUnsynced {
 		return nil
 	}
-	return commitlog.ChangeMarkOffline(s.dir.fs, s.path(), mark.Mark{Causes: mark.Suspect}.Merge)
+	return commitlog.ChangeMarkOffline(s.dir.fs, s.path(), incomplete.Mark{Causes: incomplete.Suspect}.Merge)
 }
 
 // recordOpenFailure stores the failure to open a log as a reason to suspect lost records. If the

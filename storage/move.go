@@ -52,7 +52,7 @@ type mover struct {
 		cancel  func() // cancels the running move
 	}
 	wake    chan struct{}
-	limiter pace.Limiter // see SetMoveRate
+	limiter ratelimit.Limiter // see SetMoveRate
 }
 
 // minMoveSleep is the shortest sleep of a throttled move. Shorter delays add up until they
@@ -117,7 +117,7 @@ func (mv *mover) add(j moveJob) {
 	mv.mu.Lock()
 	mv.mu.waiting = append(mv.mu.waiting, j)
 	mv.mu.Unlock()
-	tick.Wake(mv.wake)
+	timeutil.Wake(mv.wake)
 }
 
 // drop cancels a queued or running move of tp.
@@ -208,7 +208,7 @@ func (mv *mover) run(ctx context.Context) {
 // request to move that log.
 func (mv *mover) reportMove(tp files.TopicPartition, err error) {
 	if l, ok := mv.table.get(tp); ok {
-		mv.env.report(failing.ReplicaMoves, l, err)
+		mv.env.report(taskhealth.ReplicaMoves, l, err)
 	}
 }
 

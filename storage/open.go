@@ -23,7 +23,7 @@ type OpenRequest struct {
 	Config  commitlog.Config
 	New     bool // the partition was made just now: it cannot be in a directory that is offline
 	// MarkIfCreated marks the log if it has to be created.
-	MarkIfCreated mark.Causes
+	MarkIfCreated incomplete.Causes
 }
 
 // Open returns the log of tp. An existing log is opened, and recovered after a crash; if it has another topic id, it is

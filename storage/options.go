@@ -27,7 +27,7 @@ type DirsOptions struct {
 	// nothing any more. It may be empty.
 	DataDir string
 	// Devices has the disks' queues, which the metadata log shares. It may be nil.
-	Devices *diskqueue.Devices
+	Devices *iosched.Devices
 
 	ClusterID string // a directory of another cluster is refused
 	NodeID    int32  // a directory of another node is refused
@@ -44,7 +44,7 @@ type DirsOptions struct {
 	// ExpiryClock is the time by which anything is deleted for its age; nil is Wall. It can be far behind.
 	ExpiryClock func() time.Time
 	Logger      *slog.Logger // nil discards
-	Failures    *failing.Tracker
+	Failures    *taskhealth.Tracker
 	// Cutoff returns the time of Wall since which the cluster has run for a term. nil: it always ran.
 	Cutoff     func(term time.Duration) time.Time
 	Registerer prometheus.Registerer
@@ -95,9 +95,9 @@ type DirsLimits struct {
 // SetLimits replaces the limits at run time. A new reserve applies within two seconds, a new flush interval within ten.
 func (d *Dirs) SetLimits(l DirsLimits) {
 	d.storeLimits(l)
-	tick.Wake(d.limitsChanged)
+	timeutil.Wake(d.limitsChanged)
 	for _, dir := range d.dirs {
-		tick.Wake(dir.retained.wake) // DeleteGrace may have changed too
+		timeutil.Wake(dir.retained.wake) // DeleteGrace may have changed too
 	}
 }
 
@@ -134,7 +134,7 @@ func (o *DirsOptions) setDefaults() {
 	if o.FS == nil {
 		o.FS = vfs.OS()
 	}
-	o.Devices = cmp.Or(o.Devices, new(diskqueue.Devices))
+	o.Devices = cmp.Or(o.Devices, new(iosched.Devices))
 	if o.Wall == nil {
 		o.Wall = time.Now
 	}

@@ -50,7 +50,7 @@ func (p *pageCacheLimiter) recordGrowth(s *slot, n int64) {
 	defer p.mu.Unlock()
 	p.mu.grown[s] = struct{}{}
 	if p.mu.written += n; p.mu.written >= p.mu.dueAt {
-		tick.Wake(p.wake)
+		timeutil.Wake(p.wake)
 	}
 }
 

@@ -94,7 +94,7 @@ func (p *preallocator) recordGrowth(s *slot, n int64) {
 		now := p.o.Mono()
 		p.mu.watched[s] = &writeRate{bytes: total, syncs: s.syncing.segmentSyncs.Load(), at: now, busyAt: now}
 		if len(p.mu.watched) == 1 {
-			tick.Wake(p.wake)
+			timeutil.Wake(p.wake)
 		}
 	}
 }
@@ -105,7 +105,7 @@ func (p *preallocator) trackSync(n int64, sync func() error) error {
 	p.syncing.Add(n)
 	err := sync()
 	if left := p.syncing.Add(-n); left < quietBytes && left+n >= quietBytes {
-		tick.Wake(p.wake)
+		timeutil.Wake(p.wake)
 	}
 	return err
 }

@@ -66,7 +66,7 @@ func (l *retainedList) add(r *RetainedLog, unsynced bool) {
 	l.bytes.Add(r.Bytes)
 	if unsynced {
 		if len(l.mu.unsynced) == 0 {
-			tick.Wake(l.wake)
+			timeutil.Wake(l.wake)
 		}
 		l.mu.unsynced = append(l.mu.unsynced, r)
 	}

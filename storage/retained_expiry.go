@@ -169,7 +169,7 @@ func (dir *directory) isFilling(total, free int64) bool {
 // disk would outrun.
 func (l *retainedList) wakeIfNearlyFull(space *commitlog.DiskSpace) {
 	if l.bytes.Load() > 0 && space.NearlyFull() {
-		tick.Wake(l.wake)
+		timeutil.Wake(l.wake)
 	}
 }
 

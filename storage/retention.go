@@ -27,7 +27,7 @@ type logQueue struct {
 
 func (q *logQueue) add(l *commitlog.Log) {
 	q.logs.Store(l, nil)
-	tick.Wake(q.wake)
+	timeutil.Wake(q.wake)
 }
 
 func (q *logQueue) take() (logs []*commitlog.Log) {
@@ -51,7 +51,7 @@ func (dir *directory) runRetention(ctx context.Context) {
 	waiting := map[*commitlog.Log]bool{} // logs with files to unlink
 	failed := map[*commitlog.Log]bool{}
 	finished := func(l *commitlog.Log, err error) {
-		dir.report(failing.Retention, l, err)
+		dir.report(taskhealth.Retention, l, err)
 		delete(waiting, l)
 		delete(failed, l)
 		if err != nil && !errors.Is(err, commitlog.ErrClosed) {
@@ -82,7 +82,7 @@ func (dir *directory) runRetention(ctx context.Context) {
 			round = time.After(dir.o.RetentionInterval)
 		case <-dir.watch.lowOnSpace:
 			if began := dir.o.Mono(); earlyRoundBackoff.isOver(began, dir) {
-				tick.Wake(dir.wakeCleaner)
+				timeutil.Wake(dir.wakeCleaner)
 				logs := dir.table.logsOf(dir)
 				apply(slices.DeleteFunc(logs, func(l *commitlog.Log) bool { return failed[l] }))
 				earlyRoundBackoff = backoffAfter(began, dir.o.Mono())

@@ -31,14 +31,14 @@ func (dir *directory) runScrubber(ctx context.Context) {
 	if o.Interval <= 0 {
 		o.Interval = 7 * 24 * time.Hour
 	}
-	limiter := pace.Limiter{Clock: dir.o.Mono, Slack: time.Millisecond}
+	limiter := ratelimit.Limiter{Clock: dir.o.Mono, Slack: time.Millisecond}
 	limiter.SetRate(float64(o.BytesPerSecond))
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { dir.scrubOnRequest(ctx, &limiter) })
 	var began time.Time // when the last pass over all logs began
 	var logs []*commitlog.Log
-	for wait := min(scrubDelay, o.Interval); tick.Sleep(ctx.Done(), wait); {
+	for wait := min(scrubDelay, o.Interval); timeutil.Sleep(ctx.Done(), wait); {
 		if now := dir.o.Mono(); len(logs) == 0 || now.Sub(began) >= o.Interval {
 			began, logs = now, slices.Clone(dir.table.logsOf(dir))
 		}
@@ -60,7 +60,7 @@ func (d *Dirs) ScrubSoon(l *commitlog.Log) {
 	}
 }
 
-func (dir *directory) scrubOnRequest(ctx context.Context, limiter *pace.Limiter) {
+func (dir *directory) scrubOnRequest(ctx context.Context, limiter *ratelimit.Limiter) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -75,7 +75,7 @@ func (dir *directory) scrubOnRequest(ctx context.Context, limiter *pace.Limiter)
 
 // scrubLog scrubs one log, and returns an error if the log could not be read. Damage that it finds
 // goes to reportCorruption and is no error.
-func (dir *directory) scrubLog(ctx context.Context, l *commitlog.Log, limiter *pace.Limiter, active bool) error {
+func (dir *directory) scrubLog(ctx context.Context, l *commitlog.Log, limiter *ratelimit.Limiter, active bool) error {
 	if ctx.Err() != nil || dir.offline() != nil {
 		return nil
 	}
@@ -91,7 +91,7 @@ func (dir *directory) scrubLog(ctx context.Context, l *commitlog.Log, limiter *p
 			}
 		},
 	})
-	dir.report(failing.Scrubber, l, err)
+	dir.report(taskhealth.Scrubber, l, err)
 	if corruption != nil {
 		dir.reportCorruption(l, *corruption)
 	} else if err != nil {

@@ -124,7 +124,7 @@ func (dir *directory) addStray(path string, from *slot) {
 	}
 	s.Bytes, s.quarantinedAt = dir.sizeOf(path), dir.quarantineTime(s)
 	dir.strays.add(s)
-	tick.Wake(dir.deletions.wake)
+	timeutil.Wake(dir.deletions.wake)
 }
 
 // sizeOf returns the size of the files in a log's directory, as far as they can be read.

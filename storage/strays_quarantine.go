@@ -26,7 +26,7 @@ func (d *Dirs) QuarantineTail(ctx context.Context, l *commitlog.Log, from int64)
 	if stall := s.stall(); stall != nil {
 		return "", stall
 	}
-	dir, id := s.dir, s.stableID(l, mark.Range{From: from})
+	dir, id := s.dir, s.stableID(l, incomplete.Range{From: from})
 	path := filepath.Join(dir.path, files.SuffixedDirName(s.tp, id, files.SuffixStray))
 	if _, err := dir.fs.Stat(path); err == nil {
 		return path, dir.fs.SyncDir(dir.path)

@@ -25,7 +25,7 @@ const preRebuildFile = "karst.replaced"
 // the metadata log.
 func (d *Dirs) QuarantineForRebuild(tp files.TopicPartition, index uint64) error {
 	again := d.hasStray(func(s StrayLog) bool { return s.RebuildIndex > 0 && s.TopicPartition == tp })
-	if log, open := d.Get(tp); again && open && log.Mark().Causes&mark.Rebuilding != 0 {
+	if log, open := d.Get(tp); again && open && log.Mark().Causes&incomplete.Rebuilding != 0 {
 		return d.Delete(tp)
 	}
 	return d.removeAt(tp, files.SuffixStray, max(1, index))
@@ -49,7 +49,7 @@ func (d *Dirs) EndRebuild(s StrayLog) error {
 	d.o.Logger.Warn("keeping the previous log of a rebuilt replica as a stray log",
 		"topic", s.Topic, "partition", s.Partition, "dir", s.Path)
 	dir.strays.update(s.Path, func(s *StrayLog) { s.RebuildIndex = 0 })
-	tick.Wake(dir.deletions.wake)
+	timeutil.Wake(dir.deletions.wake)
 	return nil
 }
 

@@ -13,13 +13,13 @@ func TestPreRebuildLogIsKeptUntilTheRebuildEnds(t *testing.T) {
 		r := newTestHost(t, 1)
 		r.o.StrayTTL = time.Hour
 		d := r.start()
-		for i, causes := range []mark.Causes{0, mark.Rebuilding, 0} { // the second log is an unfinished copy
+		for i, causes := range []incomplete.Causes{0, incomplete.Rebuilding, 0} { // the second log is an unfinished copy
 			l := r.log(d, orders, 1)
 			if l.End() != 0 {
 				t.Fatalf("the new log ends at %d", l.End())
 			}
 			r.fill(l, 10)
-			r.must(l.ChangeMark(mark.Mark{Causes: causes}.Merge))
+			r.must(l.ChangeMark(incomplete.Mark{Causes: causes}.Merge))
 			r.must(d.QuarantineForRebuild(orders, uint64(7+i)))
 		}
 		r.close(d)

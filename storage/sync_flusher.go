@@ -36,7 +36,7 @@ func (s *slot) markDirty() {
 			break
 		}
 	}
-	tick.Wake(st.wake)
+	timeutil.Wake(st.wake)
 }
 
 // runFlusher limits the age of unsynced bytes in one directory. It requests a sync half a flush

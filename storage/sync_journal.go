@@ -41,7 +41,7 @@ func (js *journalScheduler) open(minFileBytes int64) {
 		MinFileBytes: minFileBytes, MaxFileBytes: journalMaxFileBytes,
 		// The file cache must sync a journaled segment to close it, so those must fit into the cache.
 		MaxLogs:  js.o.MaxOpenFiles / 2 / len(js.dirs),
-		OnSealed: func() { tick.Wake(js.wakePreparer); tick.Wake(js.wakeRetirer) },
+		OnSealed: func() { timeutil.Wake(js.wakePreparer); timeutil.Wake(js.wakeRetirer) },
 	})
 }
 
@@ -60,7 +60,7 @@ func (js *journalScheduler) offer(awaited bool, slots ...*slot) bool {
 	}
 	if !js.Ready() {
 		js.wanted.Store(true)
-		tick.Wake(js.wakePreparer)
+		timeutil.Wake(js.wakePreparer)
 		return false
 	}
 	js.mu.Lock()
@@ -71,7 +71,7 @@ func (js *journalScheduler) offer(awaited bool, slots ...*slot) bool {
 			s.syncing.inJournalQueue, js.mu.waiting = true, append(js.mu.waiting, s)
 		}
 	}
-	tick.Wake(js.wake)
+	timeutil.Wake(js.wake)
 	return true
 }
 

@@ -43,10 +43,10 @@ func (js *journalScheduler) runPreparer(ctx context.Context) {
 		}
 		for wanted := js.wanted.Swap(false); js.needsFile(wanted) && ctx.Err() == nil; wanted = false {
 			err := js.Prepare()
-			tick.Wake(js.wakeRetirer)
+			timeutil.Wake(js.wakeRetirer)
 			js.dir.reportCheckpoint(journalFileWork, files.IgnoreDiskFull(err))
 			if err != nil {
-				tick.Sleep(ctx.Done(), time.Second)
+				timeutil.Sleep(ctx.Done(), time.Second)
 				break
 			}
 		}
@@ -82,11 +82,11 @@ func (js *journalScheduler) runRetirer(ctx context.Context) {
 		if scope, due := js.retirementDue(now.Sub(since)); due {
 			js.retire(ctx, scope, min(now.Sub(since), journalPeriod))
 			since = now
-			tick.Wake(js.wakePreparer) // it may have stopped at journalMaxBytes
+			timeutil.Wake(js.wakePreparer) // it may have stopped at journalMaxBytes
 		}
 		poll = nil
 		if js.FileStats().TotalSize > 0 {
-			poll = time.After(tick.UntilTick(js.o.Mono(), time.Second))
+			poll = time.After(timeutil.UntilTick(js.o.Mono(), time.Second))
 		}
 	}
 }
@@ -137,12 +137,12 @@ func (js *journalScheduler) retire(ctx context.Context, scope journal.RetireScop
 		}
 		if err != nil {
 			js.dir.reportCheckpoint(journalWork, err)
-			tick.Sleep(ctx.Done(), time.Second)
+			timeutil.Sleep(ctx.Done(), time.Second)
 			continue
 		}
 		synced, next = synced+n, next.Add(filledIn/2/retirementRounds)
 		if !js.shortOfSpace() && js.erasing.Load() == 0 {
-			tick.Sleep(ctx.Done(), next.Sub(js.o.Mono()))
+			timeutil.Sleep(ctx.Done(), next.Sub(js.o.Mono()))
 		}
 	}
 }

@@ -192,7 +192,7 @@ func (sc *syncScheduler) syncOne(s *slot) {
 // size takes turns like a background sync: the disk keeps up, so small writes can go first.
 func (sc *syncScheduler) announceSync(bytes int64) (done func()) {
 	switch {
-	case bytes <= turns.MinStep:
+	case bytes <= iopolicy.MinStep:
 		return sc.dir.queue.BeginClientIO()
 	case bytes > backlogBytes/2:
 		return sc.dir.queue.BeginAwaitedSync()

@@ -6,49 +6,49 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// This file reports the outcomes of background work to the failing.Tracker. An offline directory
+// This file reports the outcomes of background work to the taskhealth.Tracker. An offline directory
 // and a failed log are reported in other ways, and get no more background work. So a failure of
 // such work ends when its log or directory goes out of service.
 
-// logOwner is the failing.Owner of background work on one log. It has ended when the log is out of
+// logOwner is the taskhealth.Owner of background work on one log. It has ended when the log is out of
 // service or, for compaction, when the log is no longer a compacted one.
 type logOwner struct {
 	l    *commitlog.Log
-	part failing.Kind
+	part taskhealth.Kind
 }
 
 func (o logOwner) Ended() bool {
-	return o.l.Err() != nil || o.part == failing.Compaction && !o.l.Config().Compact
+	return o.l.Err() != nil || o.part == taskhealth.Compaction && !o.l.Config().Compact
 }
 
-func logWork(part failing.Kind, l *commitlog.Log) failing.Task {
+func logWork(part taskhealth.Kind, l *commitlog.Log) taskhealth.Task {
 	tp := l.TopicPartition()
-	return failing.Task{Kind: part, Topic: tp.Topic, Partition: tp.Partition, Owner: logOwner{l, part}}
+	return taskhealth.Task{Kind: part, Topic: tp.Topic, Partition: tp.Partition, Owner: logOwner{l, part}}
 }
 
 // report records the outcome of background work on a log.
-func (e *env) report(part failing.Kind, l *commitlog.Log, err error) {
+func (e *env) report(part taskhealth.Kind, l *commitlog.Log, err error) {
 	e.o.Failures.Report(logWork(part, l), err)
 }
 
 // reportSync records the outcome of a sync, with a grace period: a sync that fails for a short lack
 // of disk space or file descriptors is tried again.
 func (e *env) reportSync(l *commitlog.Log, err error) {
-	work := logWork(failing.Syncs, l)
-	work.Grace = failing.FailoverGrace
+	work := logWork(taskhealth.Syncs, l)
+	work.Grace = taskhealth.FailoverGrace
 	e.o.Failures.Report(work, err)
 }
 
 // reportCheckpoint records the outcome of writing a checkpoint or the manifest.
 func (dir *directory) reportCheckpoint(name string, err error) {
-	dir.o.Failures.Report(failing.Task{Kind: failing.Checkpoints, Name: name, Owner: dir}, err)
+	dir.o.Failures.Report(taskhealth.Task{Kind: taskhealth.Checkpoints, Name: name, Owner: dir}, err)
 }
 
 // reportUnlink records the outcome of deleting the files of a removed log.
 func (dir *directory) reportUnlink(path string, err error) {
 	topic := files.PartitionOfSuffixedDir(path).Topic // the topic is a separate field, so that ACLs can hide the failure
-	dir.o.Failures.Report(failing.Task{Kind: failing.Retention, Topic: topic, Name: path, Owner: dir}, err)
+	dir.o.Failures.Report(taskhealth.Task{Kind: taskhealth.Retention, Topic: topic, Name: path, Owner: dir}, err)
 }
 
-// Ended implements failing.Owner.
+// Ended implements taskhealth.Owner.
 func (dir *directory) Ended() bool { return dir.offline() != nil }

@@ -70,13 +70,13 @@ func newAttempt(t *term, im *metadata.Image) *attempt {
 
 // takeBackup runs all steps of one attempt at a backup. It returns the backup, still without a name
 // and an expiry, and notes that say why the backup is partial, if it is.
-func (c *attempt) takeBackup(ctx context.Context, from *metadata.Image) (*archive.Backup, []private.Note, error) {
+func (c *attempt) takeBackup(ctx context.Context, from *metadata.Image) (*archive.Backup, []kctlmsg.Note, error) {
 	c.runStep(ctx, stepBegin, from.Index())
 	im, disturbed := c.chooseOffsets(ctx)
 	backup := &archive.Backup{Image: im, TimeMillis: c.t.o.Wall().UnixMilli()}
-	var notes []private.Note
+	var notes []kctlmsg.Note
 	if disturbed != nil {
-		notes = append(notes, private.Note{Text: "the backup's end offsets may be inconsistent: " + disturbed.Error()})
+		notes = append(notes, kctlmsg.Note{Text: "the backup's end offsets may be inconsistent: " + disturbed.Error()})
 	}
 	c.t.setProgress("uploading the backup's remaining records", -1)
 	c.runStep(ctx, stepUpload, im.Index())
@@ -164,7 +164,7 @@ func (c *attempt) abandon(ctx context.Context) {
 
 // collectReports adds an entry to point.Cuts for each partition that is backed up. The notes name
 // the partitions whose upload did not reach the backup's end offset.
-func (c *attempt) collectReports(backup *archive.Backup) (notes []private.Note) {
+func (c *attempt) collectReports(backup *archive.Backup) (notes []kctlmsg.Note) {
 	im, lagging := backup.Image, 0
 	reports, reported, failures := c.reports()
 	skip, backedUp := beingRestored(im), c.t.backedUpFilter(im)
@@ -184,13 +184,13 @@ func (c *attempt) collectReports(backup *archive.Backup) (notes []private.Note) 
 				continue
 			}
 			if lagging++; lagging <= maxNotes {
-				notes = append(notes, private.Note{Topic: t.Name, Text: fmt.Sprintf("%s-%d is not fully backed up: %s",
+				notes = append(notes, kctlmsg.Note{Topic: t.Name, Text: fmt.Sprintf("%s-%d is not fully backed up: %s",
 					t.Name, i, reason)})
 			}
 		}
 	}
 	if lagging > maxNotes {
-		notes = append(notes, private.Note{Text: fmt.Sprintf("%d more partitions are not fully backed up", lagging-maxNotes)})
+		notes = append(notes, kctlmsg.Note{Text: fmt.Sprintf("%d more partitions are not fully backed up", lagging-maxNotes)})
 	}
 	return notes
 }

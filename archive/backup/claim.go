@@ -20,7 +20,7 @@ func (t *term) claimEmptyStore(ctx context.Context) error {
 	if err != nil || metadata.ArchivesOf(im).Ownership().State != metadata.OwnershipNone {
 		return err
 	}
-	if err := points.ClaimEmpty(ctx, t.o.Store, im.ClusterID()); err != nil {
+	if err := backupstore.ClaimEmpty(ctx, t.o.Store, im.ClusterID()); err != nil {
 		return err
 	}
 	_ = t.writeHeartbeat(ctx, archive.Owner{Cluster: im.ClusterID(), Generation: 1}) // runHeartbeats tries again
@@ -31,7 +31,7 @@ func (t *term) claimEmptyStore(ctx context.Context) error {
 // generation number, and points each partition to its newest catalog there. No broker uploads or
 // deletes anything until the last step is committed, so after a crash reclaimStore can simply be
 // run again.
-func (t *term) reclaimStore(ctx context.Context, q private.ClaimStoreRequest, a *private.ClaimStoreResponse) error {
+func (t *term) reclaimStore(ctx context.Context, q kctlmsg.ClaimStoreRequest, a *kctlmsg.ClaimStoreResponse) error {
 	im, err := t.image(ctx)
 	if err != nil {
 		return err
@@ -39,7 +39,7 @@ func (t *term) reclaimStore(ctx context.Context, q private.ClaimStoreRequest, a 
 	if metadata.RestoreOf(im).InProgress() {
 		return archive.Rejectedf("a restore is in progress; wait for it to finish, or cancel it")
 	}
-	plan, err := points.PlanClaim(ctx, t.o.Store, im, q.OtherLosesStore)
+	plan, err := backupstore.PlanClaim(ctx, t.o.Store, im, q.OtherLosesStore)
 	a.AlreadyOwned, a.Generation = plan.Held, int64(plan.Next.Generation)
 	a.Partitions, a.Notes = len(plan.Adopt), plan.Notes
 	if err != nil || plan.Held || q.DryRun {
@@ -50,10 +50,10 @@ func (t *term) reclaimStore(ctx context.Context, q private.ClaimStoreRequest, a 
 	if err := t.o.Quorum.Propose(ctx, reserve); err != nil {
 		return err
 	}
-	if err := points.CompareAndSwapOwner(ctx, t.o.Store, plan.Previous, plan.Next); err != nil {
+	if err := backupstore.CompareAndSwapOwner(ctx, t.o.Store, plan.Previous, plan.Next); err != nil {
 		return err
 	}
-	if err := points.WriteOrigin(ctx, t.o.Store, plan.Origin); err != nil {
+	if err := backupstore.WriteOrigin(ctx, t.o.Store, plan.Origin); err != nil {
 		return err
 	}
 	for entries := range slices.Chunk(plan.Adopt, adoptionsPerCommand) {
@@ -69,7 +69,7 @@ func (t *term) reclaimStore(ctx context.Context, q private.ClaimStoreRequest, a 
 	t.mu.Lock()
 	t.setFailedLocked(nil)
 	t.mu.gcError = ""
-	t.o.Failures.Report(failing.Task{Kind: failing.ArchiveGC, Owner: t}, nil)
+	t.o.Failures.Report(taskhealth.Task{Kind: taskhealth.ArchiveGC, Owner: t}, nil)
 	t.mu.Unlock()
 	t.o.Logger.Info("claimed the object store", "generation", held.Generation, "partitions", len(plan.Adopt))
 	if q.OtherLosesStore {

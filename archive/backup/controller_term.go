@@ -50,9 +50,9 @@ type term struct {
 	*Service
 	number       uint64
 	ended        <-chan struct{}
-	collector    *sweep.Collector
-	checker      *audit.Checker
-	census       *audit.KeyCensus
+	collector    *gc.Collector
+	checker      *repair.Checker
+	census       *repair.KeyCensus
 	checkedClaim metadata.StoreOwnership // the claim for which runBackups has last asked for an audit
 	jobs         chan *job
 	// writing is a lock that is held from reading a backup's metadata image until its PUT returns,
@@ -60,7 +60,7 @@ type term struct {
 	writing tasks.Semaphore
 	stale   atomic.Bool // the backups must be listed again
 	warned  atomic.Bool // the warning about unencrypted password hashes has been logged
-	key     stored.KeyCheck
+	key     storereader.KeyCheck
 	// unclaimed says that the cluster had no claim on the store when a backup last failed.
 	unclaimed atomic.Bool
 
@@ -69,9 +69,9 @@ type term struct {
 		jobs []*job // oldest first
 		// last is this cluster's newest backup, from which the next one is scheduled.
 		last     archive.BackupHeader
-		failed   []private.Note
+		failed   []kctlmsg.Note
 		gcError  string
-		progress private.CreatedBackup
+		progress kctlmsg.CreatedBackup
 	}
 }
 
@@ -82,16 +82,16 @@ type job struct {
 	run     func(context.Context, *job) error
 	done    chan struct{}
 	err     error
-	created private.CreatedBackup
-	claimed private.ClaimStoreResponse
+	created kctlmsg.CreatedBackup
+	claimed kctlmsg.ClaimStoreResponse
 }
 
 func newTerm(s *Service, ended <-chan struct{}) *term {
 	t := &term{
 		Service: s, number: s.o.Quorum.Term(), ended: ended, jobs: make(chan *job, maxJobs/4),
-		writing: make(tasks.Semaphore, 1), census: audit.NewKeyCensus(s.o.Store, s.o.Encrypted, s.o.Wall),
+		writing: make(tasks.Semaphore, 1), census: repair.NewKeyCensus(s.o.Store, s.o.Encrypted, s.o.Wall),
 	}
-	t.collector = sweep.New(sweep.Options{
+	t.collector = gc.New(gc.Options{
 		Store: s.o.Store, Image: t.image, WriteInterim: t.writeInterim, Wall: s.o.Wall, Now: s.o.Now,
 		Interval:  s.settings(s.o.Quorum.Image()).GCInterval,
 		OnDeleted: func(n int) { s.metrics.deleted.Add(float64(n)) },
@@ -99,7 +99,7 @@ func newTerm(s *Service, ended <-chan struct{}) *term {
 			return t.checker.ProtectedBackups(im, heads)
 		},
 	})
-	t.checker = audit.New(audit.Options{
+	t.checker = repair.New(repair.Options{
 		Store: s.o.Store, Image: t.image, Scan: t.collector.Scan, Repair: t.requestRepair, Compacted: s.compacted, Now: s.o.Wall,
 		RetryBackoff: s.taskInterval, Logger: s.o.Logger, OnRepaired: func(n int) { s.metrics.repaired.Add(float64(n)) },
 	})
@@ -153,10 +153,10 @@ func (t *term) runBackups(ctx context.Context) {
 				retry.at, retry.failures = time.Time{}, 0
 				continue
 			}
-			t.recordFailure([]private.Note{{Text: err.Error()}})
+			t.recordFailure([]kctlmsg.Note{{Text: err.Error()}})
 			// Two clusters that compete for one store both give up. The jitter keeps them from
 			// colliding again.
-			backoff := tick.Backoff{First: pollInterval, Max: maxRetryBackoff, Jitter: true}
+			backoff := timeutil.Backoff{First: pollInterval, Max: maxRetryBackoff, Jitter: true}
 			retry.at, retry.claim = time.Now().Add(backoff.Delay(retry.failures)), claim
 			retry.failures++
 		case <-ctx.Done():
@@ -170,7 +170,7 @@ func (t *term) runBackups(ctx context.Context) {
 func (t *term) backUpIfDue(ctx context.Context) (time.Duration, error) {
 	im := t.o.Quorum.Image()
 	if im.ClusterID().IsZero() {
-		return tick.BaseInterval, nil
+		return timeutil.BaseInterval, nil
 	}
 	if err := t.prepareStore(ctx); err != nil {
 		return 0, err
@@ -182,7 +182,7 @@ func (t *term) backUpIfDue(ctx context.Context) (time.Duration, error) {
 		t.recordFailure(nil)
 	}
 	if interval == 0 || !enabled || restoringCluster(im) {
-		return tick.UntilTick(time.Now(), pollInterval), nil
+		return timeutil.UntilTick(time.Now(), pollInterval), nil
 	}
 	t.mu.Lock()
 	age := time.Duration(t.o.Wall().UnixMilli()-t.mu.last.TimeMillis) * time.Millisecond
@@ -190,9 +190,9 @@ func (t *term) backUpIfDue(ctx context.Context) (time.Duration, error) {
 	if age < interval && age > -interval {
 		// Not due yet. A last backup far in the future does not count: the clock was set back,
 		// which must not stop the backups.
-		return min(interval-age, tick.UntilTick(time.Now(), pollInterval)), nil
+		return min(interval-age, timeutil.UntilTick(time.Now(), pollInterval)), nil
 	}
-	return 0, t.createBackup(ctx, false, audit.DepthSuspects, new(private.CreatedBackup))
+	return 0, t.createBackup(ctx, false, repair.DepthSuspects, new(kctlmsg.CreatedBackup))
 }
 
 // checkAfterNewClaim asks for an audit when the term begins, after a claim, and after a restore of the
@@ -205,13 +205,13 @@ func (t *term) checkAfterNewClaim() {
 	}
 	if claim != t.checkedClaim {
 		t.checkedClaim = claim
-		t.checker.Request(audit.DepthListing)
+		t.checker.Request(repair.DepthListing)
 		t.census.Request()
 	}
 }
 
 // awaitCheck asks for an audit, and waits for at most checkTimeout until it has mended what it can.
-func (t *term) awaitCheck(ctx context.Context, depth audit.Depth) {
+func (t *term) awaitCheck(ctx context.Context, depth repair.Depth) {
 	select {
 	case <-t.checker.Request(depth):
 	case <-time.After(checkTimeout):
@@ -258,7 +258,7 @@ func (t *term) scanBackups(ctx context.Context) error {
 	for _, h := range l.Headers {
 		t.recordBackupLocked(h)
 	}
-	t.setFailedLocked(points.Describe(t.mu.last).Lagging)
+	t.setFailedLocked(backupstore.Describe(t.mu.last).Lagging)
 	return nil
 }
 
@@ -275,17 +275,17 @@ func (t *term) recordBackupLocked(h archive.BackupHeader) {
 // until ctx ends.
 func (t *term) runGarbageCollection(ctx context.Context) {
 	interval := t.settings(t.o.Quorum.Image()).GCInterval
-	for wait := min(interval, maxFirstGCDelay); tick.Sleep(ctx.Done(), wait); wait = interval {
+	for wait := min(interval, maxFirstGCDelay); timeutil.Sleep(ctx.Done(), wait); wait = interval {
 		if metadata.ArchivesOf(t.o.Quorum.Image()).Ownership().State == metadata.OwnershipNone {
 			continue
 		}
-		t.awaitCheck(ctx, audit.DepthListing)
+		t.awaitCheck(ctx, repair.DepthListing)
 		err := t.collector.Collect(ctx)
 		t.census.Request()
-		if errors.Is(err, sweep.ErrRestoring) || ctx.Err() != nil {
+		if errors.Is(err, gc.ErrRestoring) || ctx.Err() != nil {
 			err = nil
 		}
-		t.o.Failures.Report(failing.Task{Kind: failing.ArchiveGC, Owner: t}, err)
+		t.o.Failures.Report(taskhealth.Task{Kind: taskhealth.ArchiveGC, Owner: t}, err)
 		text := ""
 		if err != nil {
 			t.o.Logger.Warn("garbage collection in the object store failed", "err", err)
@@ -298,7 +298,7 @@ func (t *term) runGarbageCollection(ctx context.Context) {
 }
 
 // recordFailure records why the last attempt gave no complete backup. nil clears the failure.
-func (t *term) recordFailure(notes []private.Note) {
+func (t *term) recordFailure(notes []kctlmsg.Note) {
 	t.mu.Lock()
 	repeated := slices.Equal(t.mu.failed, notes)
 	t.setFailedLocked(notes)
@@ -308,7 +308,7 @@ func (t *term) recordFailure(notes []private.Note) {
 	}
 }
 
-func (t *term) setFailedLocked(notes []private.Note) {
+func (t *term) setFailedLocked(notes []kctlmsg.Note) {
 	t.mu.failed = notes
 	var err error
 	switch {
@@ -319,7 +319,7 @@ func (t *term) setFailedLocked(notes []private.Note) {
 		err = errors.New("the last backup is partial; `kctl backup status` lists the partitions with missing records")
 	}
 	t.unclaimed.Store(err != nil && !t.hasClaim())
-	t.o.Failures.Report(failing.Task{Kind: failing.Backups, Owner: failedBackup{t}}, err)
+	t.o.Failures.Report(taskhealth.Task{Kind: taskhealth.Backups, Owner: failedBackup{t}}, err)
 }
 
 func (t *term) hasClaim() bool {
@@ -335,7 +335,7 @@ func (f failedBackup) Ended() bool { return f.t.Ended() || f.t.unclaimed.Load() 
 // Ended reports whether the controller's Raft term is over.
 func (t *term) Ended() bool { return !t.isCurrent() }
 
-func (t *term) status() (s private.BackupStatus) {
+func (t *term) status() (s kctlmsg.BackupStatus) {
 	t.checker.FillStatus(t.o.Quorum.Image(), &s)
 	s.Encryption = t.census.Last()
 	t.mu.Lock()
@@ -347,10 +347,10 @@ func (t *term) status() (s private.BackupStatus) {
 func (t *term) setProgress(waiting string, leftBytes int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.mu.progress = private.CreatedBackup{Waiting: waiting, LeftBytes: leftBytes}
+	t.mu.progress = kctlmsg.CreatedBackup{Waiting: waiting, LeftBytes: leftBytes}
 }
 
-func (t *term) currentProgress() private.CreatedBackup {
+func (t *term) currentProgress() kctlmsg.CreatedBackup {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.mu.progress

@@ -72,7 +72,7 @@ func TestIntervalAndRetentionChangeAtRunTime(t *testing.T) {
 		if archive.FormatName(left[0].Name) != kept.Backup.Name || s.LastGoodMs != left[1].TimeMillis || s.GCError != "" {
 			t.Errorf("the status is %+v, and the store has %+v", s, left)
 		}
-		_, err = r.controller().Delete(r.t.Context(), private.DeleteBackupRequest{Backup: s.LastGood})
+		_, err = r.controller().Delete(r.t.Context(), kctlmsg.DeleteBackupRequest{Backup: s.LastGood})
 		r.must(err)
 		r.wantBackups(time.Second, 1)
 		if r.controller().Status().LastGood != kept.Backup.Name {
@@ -83,11 +83,11 @@ func TestIntervalAndRetentionChangeAtRunTime(t *testing.T) {
 
 func TestBackupsResumeAfterAnOutage(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
-		r.store.SetFault(objectstest.Fault{Err: objectstest.ErrUnavailable}, objects.Put)
+		r.store.SetFault(objstoretest.Fault{Err: objstoretest.ErrUnavailable}, objstore.Put)
 		r.wantBackups(5*time.Minute, 1)
-		s, signs := r.controller().Status(), int(5*time.Minute/points.HeartbeatInterval)
-		if !strings.Contains(fmt.Sprint(s.Failed), "away") || r.store.Requests(objects.Put) > 20+signs {
-			t.Errorf("after %d PUTs, the status is %+v", r.store.Requests(objects.Put), s)
+		s, signs := r.controller().Status(), int(5*time.Minute/backupstore.HeartbeatInterval)
+		if !strings.Contains(fmt.Sprint(s.Failed), "away") || r.store.Requests(objstore.Put) > 20+signs {
+			t.Errorf("after %d PUTs, the status is %+v", r.store.Requests(objstore.Put), s)
 		}
 		r.store.SetFaults(nil)
 		for range 60 {
@@ -111,7 +111,7 @@ func TestRejectedBackupIsAFailureIfBackupsAreEnabled(t *testing.T) {
 		}
 		r.set("karst.backup", "true")
 		var names []string
-		r.must(r.store.List(r.t.Context(), "", func(o objects.Object) error {
+		r.must(r.store.List(r.t.Context(), "", func(o objstore.Object) error {
 			names = append(names, o.Name)
 			return nil
 		}))
@@ -125,7 +125,7 @@ func TestRejectedBackupIsAFailureIfBackupsAreEnabled(t *testing.T) {
 
 func TestCreateShowsTheBacklogAndWaitsWhileItShrinks(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
-		q := private.CreateBackupRequest{Ticket: "a"}
+		q := kctlmsg.CreateBackupRequest{Ticket: "a"}
 		for _, left := range []int64{3 << 30, 2 << 30, 1 << 30} {
 			r.brokers[3].backlog.Store(left)
 			if a, err := r.controller().Create(r.t.Context(), q); err != nil || a.Backup != nil || a.LeftBytes != left {
@@ -183,13 +183,13 @@ func TestStoreIsReclaimedAfterMetadataRecovery(t *testing.T) {
 		if _, err := r.create(false); !strings.Contains(fmt.Sprint(err), "kctl store claim") {
 			t.Errorf("without a claim, got %v", err)
 		}
-		claim := func(dry bool) (private.ClaimStoreResponse, error) {
-			return r.controller().Claim(r.t.Context(), private.ClaimStoreRequest{DryRun: dry})
+		claim := func(dry bool) (kctlmsg.ClaimStoreResponse, error) {
+			return r.controller().Claim(r.t.Context(), kctlmsg.ClaimStoreRequest{DryRun: dry})
 		}
 		if a, err := claim(true); err != nil || a.Generation != 2 || metadata.StampOf(r.image()).Generation != 1 {
 			t.Errorf("a dry run gave %+v, %v", a, err)
 		}
-		r.store.SetFault(objectstest.Fault{LoseResponse: true}, objects.Put)
+		r.store.SetFault(objstoretest.Fault{LoseResponse: true}, objstore.Put)
 		if _, err := claim(false); err == nil {
 			t.Error("a claim succeeded without the store")
 		}
@@ -213,7 +213,7 @@ func TestEmptyPrefixCanBeClaimedAfterACancelledTakeOver(t *testing.T) {
 		if _, err := r.create(false); !strings.Contains(fmt.Sprint(err), "an empty prefix on the brokers and claim it") {
 			t.Errorf("without a claim, got %v", err)
 		}
-		_, err := r.controller().Claim(r.t.Context(), private.ClaimStoreRequest{})
+		_, err := r.controller().Claim(r.t.Context(), kctlmsg.ClaimStoreRequest{})
 		r.must(err)
 		r.backUp()
 	})
@@ -225,7 +225,7 @@ func TestBackupsStartAsSoonAsOwnershipIsRegained(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
 		r.apply(metadata.ReleaseStoreOwnership{})
 		r.wantBackups(10*time.Minute, 1)
-		_, err := r.controller().Claim(r.t.Context(), private.ClaimStoreRequest{})
+		_, err := r.controller().Claim(r.t.Context(), kctlmsg.ClaimStoreRequest{})
 		r.must(err)
 		r.wantBackups(pollInterval, 2)
 	}, "karst.backup.interval.ms", "60000")
@@ -233,7 +233,7 @@ func TestBackupsStartAsSoonAsOwnershipIsRegained(t *testing.T) {
 
 func TestGCWorksWithTheShortestRetention(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
-		r.store.SetFault(objectstest.Fault{Delay: 10 * time.Millisecond})
+		r.store.SetFault(objstoretest.Fault{Delay: 10 * time.Millisecond})
 		r.backUp()
 		r.backUp()
 		r.wantBackups(time.Minute, 1)
@@ -246,18 +246,18 @@ func TestGCWorksWithTheShortestRetention(t *testing.T) {
 func TestOwnerWritesHeartbeatsUntilItIsReplaced(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
 		time.Sleep(time.Minute)
-		if _, err := points.WatchOwner(r.t.Context(), r.store, nil); !errors.Is(err, points.ErrOwnerAlive) {
+		if _, err := backupstore.WatchOwner(r.t.Context(), r.store, nil); !errors.Is(err, backupstore.ErrOwnerAlive) {
 			t.Errorf("the watch of an idle owner gives %v", err)
 		}
-		puts, gets := r.store.Requests(objects.Put), r.store.Requests(objects.Get)
+		puts, gets := r.store.Requests(objstore.Put), r.store.Requests(objstore.Get)
 		time.Sleep(10 * time.Minute)
-		puts, gets = r.store.Requests(objects.Put)-puts, r.store.Requests(objects.Get)-gets
+		puts, gets = r.store.Requests(objstore.Put)-puts, r.store.Requests(objstore.Get)-gets
 		if dollars := (float64(puts)*0.005 + float64(gets)*0.0004) / 1000 * 6 * 24 * 31; dollars > 2 {
 			t.Errorf("%d PUTs and %d GETs in ten minutes cost $%.2f a month", puts, gets, dollars)
 		}
 		synctest.Wait() // for a sign that is due at this very moment
 		r.store.SetRaw(archive.OwnerKey, archive.Owner{Cluster: uuid.UUID{0xf}, Generation: 2}.Encode())
-		if _, err := points.WatchOwner(r.t.Context(), r.store, nil); err != nil {
+		if _, err := backupstore.WatchOwner(r.t.Context(), r.store, nil); err != nil {
 			t.Errorf("the watch of a replaced owner gives %v", err)
 		}
 	}, "karst.backup.interval.ms", "0")
@@ -311,17 +311,17 @@ func TestClaimAbandonsTheBackupsOfTheOtherCluster(t *testing.T) {
 			r.must(err)
 			r.store.SetRaw(archive.BackupKey(p.Name), object)
 			r.store.SetRaw(archive.OwnerKey, archive.Owner{Cluster: c.other, Generation: 2}.Encode())
-			_, err = r.controller().Claim(r.t.Context(), private.ClaimStoreRequest{OtherLosesStore: true})
+			_, err = r.controller().Claim(r.t.Context(), kctlmsg.ClaimStoreRequest{OtherLosesStore: true})
 			r.must(err)
 			if c.originLost {
 				r.store.SetRaw(archive.OriginKey(3), nil)
 			}
 			time.Sleep(time.Minute) // both backups have expired
-			v, err := r.controller().Verify(r.t.Context(), private.VerifyBackupRequest{})
+			v, err := r.controller().Verify(r.t.Context(), kctlmsg.VerifyBackupRequest{})
 			if good := r.controller().Status().LastGood; err != nil || v.Backup.Name != own.Backup.Name || good != v.Backup.Name {
 				t.Errorf("%+v: verify takes %q (%v) and the status %q, want %s", c, v.Backup.Name, err, good, own.Backup.Name)
 			}
-			list, err := points.List(r.t.Context(), r.store)
+			list, err := backupstore.List(r.t.Context(), r.store)
 			r.must(err)
 			if len(list) < 3 || list[0].Abandoned || !list[1].Abandoned || list[2].Abandoned {
 				t.Errorf("%+v: the list is %+v", c, list)

@@ -34,13 +34,13 @@ const (
 
 // createBackup makes a backup. It returns an error only if nothing was written: a partial backup is
 // no error. The store is audited to the given depth first.
-func (t *term) createBackup(ctx context.Context, keep bool, depth audit.Depth, a *private.CreatedBackup) error {
+func (t *term) createBackup(ctx context.Context, keep bool, depth repair.Depth, a *kctlmsg.CreatedBackup) error {
 	if err := t.prepareStore(ctx); err != nil {
 		return err
 	}
 	im, err := t.imageIfOwner(ctx)
-	if stored.IsMissingOrCorrupt(err) || errors.As(err, new(*archive.RejectedError)) {
-		t.awaitCheck(ctx, audit.DepthSuspects) // writes a lost owner object again
+	if storereader.IsMissingOrCorrupt(err) || errors.As(err, new(*archive.RejectedError)) {
+		t.awaitCheck(ctx, repair.DepthSuspects) // writes a lost owner object again
 		im, err = t.imageIfOwner(ctx)
 	}
 	switch {
@@ -51,26 +51,26 @@ func (t *term) createBackup(ctx context.Context, keep bool, depth audit.Depth, a
 	case !t.enabled(im):
 		return archive.Rejectedf("no topics are enabled for backup; set karst.backup=true on the brokers or on a topic")
 	}
-	if depth > audit.DepthSuspects || !t.checker.IsClean(im) {
+	if depth > repair.DepthSuspects || !t.checker.IsClean(im) {
 		t.setProgress("checking for missing objects", -1)
 		t.awaitCheck(ctx, depth)
 	}
 	if err := t.awaitBacklog(ctx); err != nil {
 		return err
 	}
-	backoff := tick.Backoff{First: firstAttemptBackoff, Factor: 4}
+	backoff := timeutil.Backoff{First: firstAttemptBackoff, Factor: 4}
 	for n := 1; ; n++ {
 		if err := t.attemptBackup(ctx, keep, n == attempts, a); err != nil {
 			return err
 		} else if a.Backup != nil {
 			break
 		}
-		if !tick.Sleep(ctx.Done(), backoff.Delay(n-1)) {
+		if !timeutil.Sleep(ctx.Done(), backoff.Delay(n-1)) {
 			return ctx.Err()
 		}
 	}
 	if !a.Backup.Partial && t.status().SampledMs == 0 { // the first backup does not wait an hour for its sample
-		t.awaitCheck(ctx, audit.DepthListing)
+		t.awaitCheck(ctx, repair.DepthListing)
 	}
 	return nil
 }
@@ -82,7 +82,7 @@ func (t *term) imageIfOwner(ctx context.Context) (*metadata.Image, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err = stored.CheckOwner(ctx, t.o.Store, im); err == nil {
+	if err = storereader.CheckOwner(ctx, t.o.Store, im); err == nil {
 		err = t.key.Check(ctx, t.o.Store, im)
 	}
 	return im, err
@@ -105,7 +105,7 @@ func (t *term) awaitBacklog(ctx context.Context) error {
 		if largest <= t.settings(im).DataObjectBytes || time.Since(since) > backlogTimeout {
 			return nil
 		}
-		if !tick.Sleep(ctx.Done(), firstAttemptBackoff) {
+		if !timeutil.Sleep(ctx.Done(), firstAttemptBackoff) {
 			return ctx.Err()
 		}
 	}
@@ -113,7 +113,7 @@ func (t *term) awaitBacklog(ctx context.Context) error {
 
 // attemptBackup chooses end offsets once, uploads up to them and writes the backup. If the backup
 // would be partial and this is not the last attempt, it writes nothing and leaves a.Point nil.
-func (t *term) attemptBackup(ctx context.Context, keep, last bool, a *private.CreatedBackup) error {
+func (t *term) attemptBackup(ctx context.Context, keep, last bool, a *kctlmsg.CreatedBackup) error {
 	if err := t.writing.Acquire(ctx); err != nil {
 		return err
 	}
@@ -142,12 +142,12 @@ func (t *term) attemptBackup(ctx context.Context, keep, last bool, a *private.Cr
 		t.checker.RecordBackup(backup.BackupHeader)
 	}
 	t.recordFailure(notes)
-	a.Backup = new(points.Describe(backup.BackupHeader))
+	a.Backup = new(backupstore.Describe(backup.BackupHeader))
 	if backup.Partial {
 		a.Backup.Lagging = notes
 	}
 	if t.exposesPasswords(backup.Image) {
-		a.Notes = append(a.Notes, private.Note{Text: unencryptedWarning})
+		a.Notes = append(a.Notes, kctlmsg.Note{Text: unencryptedWarning})
 	}
 	return nil
 }
@@ -195,7 +195,7 @@ func (t *term) putBackup(ctx context.Context, p *archive.Backup, stamp metadata.
 	if err != nil {
 		return err
 	}
-	if err := t.o.Store.Put(ctx, archive.BackupKey(p.Name), objects.Bytes(object)); err != nil {
+	if err := t.o.Store.Put(ctx, archive.BackupKey(p.Name), objstore.Bytes(object)); err != nil {
 		t.collector.RecordUnconfirmed(p)
 		return err
 	}

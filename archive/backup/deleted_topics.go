@@ -23,8 +23,8 @@ import (
 
 // recordDeletedTopics sees to the points of deleted topics, until ctx ends.
 func (s *Service) recordDeletedTopics(ctx context.Context) {
-	work := failing.Task{Kind: failing.Backups, Name: "the backup of a deleted topic", Grace: failing.FailoverGrace}
-	backoff := tick.Backoff{First: pollInterval, Max: 10 * time.Second}
+	work := taskhealth.Task{Kind: taskhealth.Backups, Name: "the backup of a deleted topic", Grace: taskhealth.FailoverGrace}
+	backoff := timeutil.Backoff{First: pollInterval, Max: 10 * time.Second}
 	for ctx.Err() == nil {
 		select {
 		case <-s.o.Deleted.added:
@@ -38,7 +38,7 @@ func (s *Service) recordDeletedTopics(ctx context.Context) {
 				break
 			}
 			s.o.Failures.Report(work, err)
-			if !tick.Sleep(ctx.Done(), backoff.Delay(failures)) {
+			if !timeutil.Sleep(ctx.Done(), backoff.Delay(failures)) {
 				break
 			}
 		}
@@ -80,7 +80,7 @@ func (s *Service) unrecordedDeletions(ctx context.Context) ([]deletedTopic, erro
 	return nil, nil
 }
 
-func isBackupObject(o objects.Object) bool {
+func isBackupObject(o objstore.Object) bool {
 	k, ok := archive.ParseKey(o.Name)
 	return ok && k.Kind == archive.KindBackup
 }

@@ -91,7 +91,7 @@ func (l *DeletedTopics) add(d deletedTopic) {
 	byIndex := func(a, b deletedTopic) int { return cmp.Compare(a.index, b.index) }
 	if i, known := slices.BinarySearchFunc(l.mu.list, d, byIndex); !known {
 		l.mu.list = slices.Insert(l.mu.list, i, d)
-		tick.Wake(l.added)
+		timeutil.Wake(l.added)
 	}
 }
 

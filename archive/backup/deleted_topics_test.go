@@ -30,7 +30,7 @@ func TestDeletedTopicBackupIsRetainedAcrossControllers(t *testing.T) {
 				b.o.Deleted.Observe(before.Index()+1, before, topic)
 			}
 		}
-		r.store.SetFault(objectstest.Fault{Err: objects.ErrDenied}, objects.Put)
+		r.store.SetFault(objstoretest.Fault{Err: objstore.ErrDenied}, objstore.Put)
 		observe()
 		r.apply(metadata.DeleteTopic{ID: data.Topic})
 		time.Sleep(time.Minute)
@@ -42,9 +42,9 @@ func TestDeletedTopicBackupIsRetainedAcrossControllers(t *testing.T) {
 		if len(heads) != 1 || !heads[0].Deletion || r.store.Raw(catalog) == nil {
 			r.t.Fatalf("the points are %+v, and the store has %v", heads, r.store.Names())
 		}
-		q := private.DeleteBackupRequest{Backup: archive.FormatName(heads[0].Name), DryRun: true}
+		q := kctlmsg.DeleteBackupRequest{Backup: archive.FormatName(heads[0].Name), DryRun: true}
 		plan, err := r.controller().Delete(r.t.Context(), q)
-		if !slices.ContainsFunc(plan.Lagging, func(n private.Note) bool { return n.Topic == "t" }) {
+		if !slices.ContainsFunc(plan.Lagging, func(n kctlmsg.Note) bool { return n.Topic == "t" }) {
 			r.t.Errorf("the plan to delete the point is %+v, %v", plan, err)
 		}
 		time.Sleep(3 * time.Minute)

@@ -128,7 +128,7 @@ func (l *leader) runAttempt(ctx context.Context, c *leaderAttempt) {
 		}
 	})
 	watching.Go(func() {
-		tick.Sleep(ctx.Done(), maxDeletionDelay)
+		timeutil.Sleep(ctx.Done(), maxDeletionDelay)
 		c.deletions.release()
 	})
 	select {
@@ -169,7 +169,7 @@ func (l *leader) step(ctx context.Context, q *wire.PbCutStep, a *wire.PbCutAnswe
 	if c == nil || c.id != q.GetCut() {
 		return errNoAttempt
 	}
-	tick.Wake(c.called)
+	timeutil.Wake(c.called)
 	switch q.GetStep() {
 	case stepInternal, stepOthers:
 		c.chooseOffsets(l.o.Quorum.Image, q.GetStep())

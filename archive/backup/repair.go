@@ -59,7 +59,7 @@ func (s *Service) ReportLost(k archive.Key) {
 	}
 	if !r.mu.seen[k] && len(r.mu.seen) < maxReports && len(r.mu.waiting) < maxReports {
 		r.mu.seen[k], r.mu.waiting = true, append(r.mu.waiting, k)
-		tick.Wake(r.wake)
+		timeutil.Wake(r.wake)
 	}
 }
 

@@ -29,7 +29,7 @@ func TestNoObjectContainsASecretSetting(t *testing.T) {
 		term, err := r.controller().controllerTerm()
 		r.must(errors.Join(err, term.writeInterim(r.t.Context())))
 		points := 0
-		r.must(r.store.List(r.t.Context(), "", func(o objects.Object) error {
+		r.must(r.store.List(r.t.Context(), "", func(o objstore.Object) error {
 			if strings.HasSuffix(o.Name, ".point") {
 				points++
 			}

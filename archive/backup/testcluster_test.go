@@ -35,7 +35,7 @@ import (
 // is the controller at first. Broker 2 leads __consumer_offsets, and broker 3 the topic "t".
 type testCluster struct {
 	t       *testing.T
-	store   *objectstest.Memory
+	store   *objstoretest.Memory
 	brokers map[metadata.BrokerID]*broker
 	jump    atomic.Int64 // how far the wall clock has been set forward
 
@@ -70,7 +70,7 @@ type broker struct {
 
 func inBubble(t *testing.T, test func(*testCluster), static ...string) {
 	synctest.Test(t, func(t *testing.T) {
-		r := &testCluster{t: t, store: objectstest.NewMemory(), brokers: map[metadata.BrokerID]*broker{}}
+		r := &testCluster{t: t, store: objstoretest.NewMemory(), brokers: map[metadata.BrokerID]*broker{}}
 		r.mu.im, r.mu.changed = metadata.Empty(), make(chan struct{})
 		settings := map[string]string{"karst.backup": "true", "karst.backup.interval.ms": "0"}
 		for i := 0; i < len(static); i += 2 {
@@ -95,9 +95,9 @@ func inBubble(t *testing.T, test func(*testCluster), static ...string) {
 }
 
 func (r *testCluster) join(id metadata.BrokerID, static map[string]string) {
-	dirs := logkit.OpenDirs(r.t, storage.DirsOptions{NodeID: int32(id), OnSynced: func(*commitlog.Log, int64) {}})
+	dirs := replicatest.OpenDirs(r.t, storage.DirsOptions{NodeID: int32(id), OnSynced: func(*commitlog.Log, int64) {}})
 	r.t.Cleanup(func() { _ = dirs.Close() })
-	b, settings := &broker{testCluster: r, id: id}, logkit.CacheDurabilitySettings()
+	b, settings := &broker{testCluster: r, id: id}, replicatest.CacheDurabilitySettings()
 	maps.Copy(settings, static)
 	deleted, err := OpenDeletedTopics("", time.Now)
 	r.must(err)
@@ -211,20 +211,20 @@ func (r *testCluster) begin() metadata.Command {
 }
 
 // create polls the controller until it has made a backup.
-func (r *testCluster) create(keep bool) (a private.CreatedBackup, err error) {
-	q := private.CreateBackupRequest{Ticket: archive.FormatName(archive.NewName(r.image(), rand.Uint64())), Keep: keep}
+func (r *testCluster) create(keep bool) (a kctlmsg.CreatedBackup, err error) {
+	q := kctlmsg.CreateBackupRequest{Ticket: archive.FormatName(archive.NewName(r.image(), rand.Uint64())), Keep: keep}
 	for a.Backup == nil && err == nil {
 		a, err = r.controller().Create(r.t.Context(), q)
 	}
 	return a, err
 }
 
-func (r *testCluster) backUp() (*archive.Backup, private.CreatedBackup) {
+func (r *testCluster) backUp() (*archive.Backup, kctlmsg.CreatedBackup) {
 	r.t.Helper()
 	a, err := r.create(false)
 	r.must(err)
 	name, _ := archive.ParseName(a.Backup.Name)
-	p, err := points.Read(r.t.Context(), r.store, name)
+	p, err := backupstore.Read(r.t.Context(), r.store, name)
 	r.must(err)
 	return p, a
 }
@@ -233,7 +233,7 @@ func (r *testCluster) backUp() (*archive.Backup, private.CreatedBackup) {
 func (r *testCluster) backups() (heads []archive.BackupHeader) {
 	r.t.Helper()
 	synctest.Wait()
-	l, err := points.Scan(r.t.Context(), r.store)
+	l, err := backupstore.Scan(r.t.Context(), r.store)
 	r.must(err)
 	for _, h := range l.Headers {
 		if !h.Interim {

@@ -1,8 +1,8 @@
-// Package gauges shows a broker's part of the status of tiering and backups as Prometheus metrics.
+// Package archivemetrics shows a broker's part of the status of tiering and backups as Prometheus metrics.
 //
 // The values are those of `kctl store status` and `kctl backup status`. An unknown value has no
 // series: a lag of 0 would be read as "all uploaded".
-package gauges
+package archivemetrics
 
 import (
 	"github.com/prometheus/client_golang/prometheus"
@@ -12,7 +12,7 @@ import (
 
 // Collector exports the metrics of the status report that the function returns. It describes no
 // metrics in advance, so a broker without an object store builds none of them when it starts.
-type Collector func() private.ArchiveStatus
+type Collector func() kctlmsg.ArchiveStatus
 
 // Describe implements prometheus.Collector.
 func (Collector) Describe(chan<- *prometheus.Desc) {}
@@ -53,8 +53,8 @@ func (report Collector) Collect(out chan<- prometheus.Metric) {
 			"1 if the last backup failed or skipped a partition.", oneIf(len(b.Failed) > 0))
 	}
 	if r := a.Restore; r != nil {
-		g.set("restore_failed", "1 if the last restore has failed.", oneIf(r.State == private.RestoreFailed))
-		if r.State == private.RestoreRunning {
+		g.set("restore_failed", "1 if the last restore has failed.", oneIf(r.State == kctlmsg.RestoreFailed))
+		if r.State == kctlmsg.RestoreRunning {
 			g.set("restore_left_bytes", "Bytes that a running restore has yet to copy.", float64(r.LeftBytes))
 		}
 	}
@@ -72,7 +72,7 @@ func (g gauges) set(name, help string, value float64) {
 // exportTopics exports the metrics of each topic. A broker counts only the partitions that it
 // leads, so the sum over all brokers is right. Every broker knows a topic's archived bytes, so only
 // the controller exports those.
-func (g gauges) exportTopics(a private.ArchiveStatus) {
+func (g gauges) exportTopics(a kctlmsg.ArchiveStatus) {
 	byTopic := func(name, help string) func(string, float64) {
 		d := prometheus.NewDesc("karst_archive_"+name, help, []string{"topic"}, nil)
 		return func(topic string, value float64) {

@@ -1,4 +1,4 @@
-package gauges
+package archivemetrics
 
 import (
 	"fmt"
@@ -13,22 +13,22 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func controller() private.ArchiveStatus {
-	return private.ArchiveStatus{
+func controller() kctlmsg.ArchiveStatus {
+	return kctlmsg.ArchiveStatus{
 		Store: "s3://b/p",
-		Topics: []private.ArchivedTopic{
+		Topics: []kctlmsg.ArchivedTopic{
 			{Name: "a", ArchivedBytes: 9, LedPartitions: 1, LocalBytes: 5, LagBytes: 2, LagMs: 1500},
 			{Name: "elsewhere", ArchivedBytes: 8},
 			{Name: "unknown", LedPartitions: 1, LocalBytes: -1, LagBytes: -1, LagMs: -1, Error: "403"},
 		},
-		Backups: &private.BackupStatus{CheckedMs: 1, LostPartitions: 4, Enabled: true, IntervalMs: 2000, LastGoodMs: 7000},
-		Restore: &private.RestoreStatus{State: private.RestoreRunning, LeftBytes: 3},
+		Backups: &kctlmsg.BackupStatus{CheckedMs: 1, LostPartitions: 4, Enabled: true, IntervalMs: 2000, LastGoodMs: 7000},
+		Restore: &kctlmsg.RestoreStatus{State: kctlmsg.RestoreRunning, LeftBytes: 3},
 	}
 }
 
-func scrape(t *testing.T, a private.ArchiveStatus) map[string]string {
+func scrape(t *testing.T, a kctlmsg.ArchiveStatus) map[string]string {
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(Collector(func() private.ArchiveStatus { return a }))
+	registry.MustRegister(Collector(func() kctlmsg.ArchiveStatus { return a }))
 	families, err := registry.Gather()
 	if err != nil {
 		t.Fatal(err)
@@ -80,7 +80,7 @@ func TestUnknownValuesHaveNoSeries(t *testing.T) {
 	if value, ok := scrape(t, a)["karst_archive_bytes"]; ok {
 		t.Errorf("a sum over the brokers would count %s again", value)
 	}
-	if series := scrape(t, private.ArchiveStatus{}); len(series) > 0 {
+	if series := scrape(t, kctlmsg.ArchiveStatus{}); len(series) > 0 {
 		t.Errorf("without a store: %v", series)
 	}
 }

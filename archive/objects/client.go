@@ -1,4 +1,4 @@
-package objects
+package objstore
 
 import (
 	"cmp"
@@ -30,7 +30,7 @@ type Options struct {
 const readSlots, uploadSlots, listDeleteSlots = 64, 16, 4
 
 // backoff gives the pauses between the attempts of one request.
-var backoff = tick.Backoff{First: 150 * time.Millisecond, Factor: 4, Max: 2 * time.Second, Jitter: true}
+var backoff = timeutil.Backoff{First: 150 * time.Millisecond, Factor: 4, Max: 2 * time.Second, Jitter: true}
 
 // Client implements Store on top of a Backend.
 //
@@ -198,7 +198,7 @@ func (c *Client) do(ctx context.Context, op Op, name string, request func(*attem
 			return nil
 		}
 		waits := n > 1 && errors.Is(err, ErrThrottled) && time.Since(began) < c.o.Timeout
-		if n >= c.o.Attempts && !waits || isPermanent(err) || !tick.Sleep(ctx.Done(), backoff.Delay(n-1)) {
+		if n >= c.o.Attempts && !waits || isPermanent(err) || !timeutil.Sleep(ctx.Done(), backoff.Delay(n-1)) {
 			return fmt.Errorf("%s %s: %w", op, cmp.Or(name, "the prefix"), err)
 		}
 	}

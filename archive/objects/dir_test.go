@@ -1,4 +1,4 @@
-package objects_test
+package objstore_test
 
 import (
 	"bytes"
@@ -16,17 +16,17 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-func onDisk(fsys vfs.FS) *objects.Client {
-	return objects.New(objects.NewDirOn(fsys, "/mnt/karst"), objects.Options{Attempts: 1})
+func onDisk(fsys vfs.FS) *objstore.Client {
+	return objstore.New(objstore.NewDirOn(fsys, "/mnt/karst"), objstore.Options{Attempts: 1})
 }
 
 func TestDirectoryStoreSatisfiesContract(t *testing.T) {
-	objectstest.RunContractTests(t, objects.New(objects.NewDir(filepath.Join(t.TempDir(), "new")), objects.Options{}), 10)
-	objectstest.RunContractTests(t, onDisk(vfs.NewMem(1)), 2500) // three pages
+	objstoretest.RunContractTests(t, objstore.New(objstore.NewDir(filepath.Join(t.TempDir(), "new")), objstore.Options{}), 10)
+	objstoretest.RunContractTests(t, onDisk(vfs.NewMem(1)), 2500) // three pages
 }
 
 func TestUploadIsAtomicAcrossPowerLoss(t *testing.T) {
-	content := objectstest.RandomBytes(1, 600_000)
+	content := objstoretest.RandomBytes(1, 600_000)
 	for failAt, done := 1, false; !done; failAt++ {
 		disk := vfs.NewMem(uint64(failAt))
 		faulty, ops := vfs.NewFaulty(disk), 0
@@ -36,10 +36,10 @@ func TestUploadIsAtomicAcrossPowerLoss(t *testing.T) {
 			}
 			return nil
 		})
-		done = onDisk(faulty).Put(t.Context(), "topics/t/0/a.piece", objects.Bytes(content)) == nil
+		done = onDisk(faulty).Put(t.Context(), "topics/t/0/a.piece", objstore.Bytes(content)) == nil
 		disk.LoseUnsynced()
 		got, err := onDisk(disk).Get(t.Context(), "topics/t/0/a.piece")
-		if !bytes.Equal(got, content) && (done || !errors.Is(err, objects.ErrNotFound)) {
+		if !bytes.Equal(got, content) && (done || !errors.Is(err, objstore.ErrNotFound)) {
 			t.Fatalf("failing from operation %d on (uploaded: %t) leaves %d bytes, %v", failAt, done, len(got), err)
 		}
 	}
@@ -50,8 +50,8 @@ func TestTemporaryFilesAreHiddenAndRemovedWhenOld(t *testing.T) {
 	old, young := filepath.Join(root, ".tmp", "old"), filepath.Join(root, ".tmp", "young")
 	must(t, errors.Join(os.Mkdir(filepath.Dir(old), 0o700), os.WriteFile(old, nil, 0o600), os.WriteFile(young, nil, 0o600),
 		os.Chtimes(old, time.Time{}, time.Now().Add(-2*time.Hour))))
-	s := objects.New(objects.NewDir(root), objects.Options{})
-	must(t, s.List(t.Context(), "", func(o objects.Object) error { return errors.New(o.Name + " is listed") }))
+	s := objstore.New(objstore.NewDir(root), objstore.Options{})
+	must(t, s.List(t.Context(), "", func(o objstore.Object) error { return errors.New(o.Name + " is listed") }))
 	must(t, s.Put(t.Context(), "topics/t/0/a.piece", hello))
 	must(t, s.Delete(t.Context(), "topics/t/0/a.piece"))
 	if left, _ := filepath.Glob(filepath.Join(root, "*", "*")); len(left) != 1 || left[0] != young {
@@ -76,7 +76,7 @@ func TestAHangingFileSystemTimesOutAndPublishesNothingLater(t *testing.T) {
 		}
 		close(back)
 		synctest.Wait()
-		if _, err := s.Get(ctx, "b.piece"); !errors.Is(err, objects.ErrNotFound) {
+		if _, err := s.Get(ctx, "b.piece"); !errors.Is(err, objstore.ErrNotFound) {
 			t.Error(err)
 		}
 	})
@@ -85,15 +85,15 @@ func TestAHangingFileSystemTimesOutAndPublishesNothingLater(t *testing.T) {
 func TestAReadOnlyDirectoryIsDenied(t *testing.T) {
 	faulty := vfs.NewFaulty(vfs.NewMem(1))
 	faulty.SetHook(vfs.ReadOnly)
-	if err := onDisk(faulty).Put(t.Context(), "a.piece", hello); !errors.Is(err, objects.ErrDenied) {
+	if err := onDisk(faulty).Put(t.Context(), "a.piece", hello); !errors.Is(err, objstore.ErrDenied) {
 		t.Error(err)
 	}
 }
 
 func TestNothingIsWrittenToAnUnmountedDirectory(t *testing.T) {
 	root := filepath.Join(t.TempDir(), "store")
-	store := objects.New(objects.NewDir(root), objects.Options{Attempts: 2})
-	put := func() error { return store.Put(t.Context(), "topics/a.piece", objects.Bytes([]byte("a"))) }
+	store := objstore.New(objstore.NewDir(root), objstore.Options{Attempts: 2})
+	put := func() error { return store.Put(t.Context(), "topics/a.piece", objstore.Bytes([]byte("a"))) }
 	if err := errors.Join(put(), os.Rename(root, root+".away"), os.Mkdir(root, 0o750)); err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package objects_test
+package objstore_test
 
 import (
 	"bytes"
@@ -15,21 +15,21 @@ import (
 
 var oldKey, newKey = strings.Repeat("01", 32), strings.Repeat("fb", 32)
 
-func withKeys(t testing.TB, m *objectstest.Memory, text string) *objects.Client {
-	keys, err := objects.ParseKeys(text)
+func withKeys(t testing.TB, m *objstoretest.Memory, text string) *objstore.Client {
+	keys, err := objstore.ParseKeys(text)
 	must(t, err)
-	return objects.New(m.Backend(), objects.Options{Keys: keys, Attempts: 1})
+	return objstore.New(m.Backend(), objstore.Options{Keys: keys, Attempts: 1})
 }
 
 func TestEncryptedStoreSatisfiesContract(t *testing.T) {
-	objectstest.RunContractTests(t, withKeys(t, objectstest.NewMemory(), newKey), 600)
+	objstoretest.RunContractTests(t, withKeys(t, objstoretest.NewMemory(), newKey), 600)
 }
 
 func TestKeysCanBeAddedAndRotated(t *testing.T) {
-	m, ctx, secret := objectstest.NewMemory(), t.Context(), []byte("a password hash")
+	m, ctx, secret := objstoretest.NewMemory(), t.Context(), []byte("a password hash")
 	old, both := withKeys(t, m, oldKey), withKeys(t, m, newKey+"\n"+oldKey)
-	for name, s := range map[string]objects.Store{"plain.point": m, "old.point": old, "new.point": both} {
-		must(t, s.Put(ctx, name, objects.Bytes(secret)))
+	for name, s := range map[string]objstore.Store{"plain.point": m, "old.point": old, "new.point": both} {
+		must(t, s.Put(ctx, name, objstore.Bytes(secret)))
 		if got, err := both.Get(ctx, name); !bytes.Equal(got, secret) {
 			t.Errorf("%s: %q, %v", name, got, err)
 		}
@@ -37,10 +37,10 @@ func TestKeysCanBeAddedAndRotated(t *testing.T) {
 	if raw := m.Raw("new.sealed.point"); raw == nil || bytes.Contains(raw, secret[:6]) {
 		t.Errorf("the store holds %q", raw)
 	}
-	if _, err := old.Get(ctx, "new.point"); !errors.Is(err, objects.ErrWrongKey) {
+	if _, err := old.Get(ctx, "new.point"); !errors.Is(err, objstore.ErrWrongKey) {
 		t.Errorf("with another key: %v", err)
 	}
-	if err := m.GetRange(ctx, "new.point", 1, make([]byte, 2)); !errors.Is(err, objects.ErrNoKey) {
+	if err := m.GetRange(ctx, "new.point", 1, make([]byte, 2)); !errors.Is(err, objstore.ErrNoKey) {
 		t.Errorf("without a key: %v", err)
 	}
 	must(t, m.Delete(ctx, "plain.point", "old.point", "new.point"))
@@ -50,12 +50,12 @@ func TestKeysCanBeAddedAndRotated(t *testing.T) {
 }
 
 func TestAnyModificationOfEncryptedObjectIsDetected(t *testing.T) {
-	const stored, n = "a.sealed.piece", objects.EncryptedChunkBytes
-	m, ctx, content := objectstest.NewMemory(), t.Context(), objectstest.RandomBytes(1, 2*objects.ChunkBytes+10)
+	const stored, n = "a.sealed.piece", objstore.EncryptedChunkBytes
+	m, ctx, content := objstoretest.NewMemory(), t.Context(), objstoretest.RandomBytes(1, 2*objstore.ChunkBytes+10)
 	s := withKeys(t, m, newKey)
-	must(t, errors.Join(s.Put(ctx, "a.piece", objects.Bytes(content)), s.Put(ctx, "b.piece", objects.Bytes(content))))
+	must(t, errors.Join(s.Put(ctx, "a.piece", objstore.Bytes(content)), s.Put(ctx, "b.piece", objstore.Bytes(content))))
 	earlier := m.Raw(stored)
-	must(t, s.Put(ctx, "a.piece", objects.Bytes(content)))
+	must(t, s.Put(ctx, "a.piece", objstore.Bytes(content)))
 	good := m.Raw(stored)
 	if bytes.Equal(good[100:200], earlier[100:200]) {
 		t.Error("two uploads have the same nonce")
@@ -76,7 +76,7 @@ func TestAnyModificationOfEncryptedObjectIsDetected(t *testing.T) {
 		m.SetRaw(stored, raw)
 		_, whole := s.Get(ctx, "a.piece")
 		part := s.GetRange(ctx, "a.piece", 1, make([]byte, len(content)-1))
-		if !errors.Is(whole, objects.ErrCorrupt) || !errors.Is(part, objects.ErrCorrupt) {
+		if !errors.Is(whole, objstore.ErrCorrupt) || !errors.Is(part, objstore.ErrCorrupt) {
 			t.Errorf("%s: %v; %v", name, whole, part)
 		}
 	}
@@ -86,7 +86,7 @@ func TestAnyModificationOfEncryptedObjectIsDetected(t *testing.T) {
 func TestObjectInFirstEncryptionFormatDecrypts(t *testing.T) {
 	raw, err := hex.DecodeString("0101e491d353e981ea2691bd8ae042e15211eeb050b5dfc7f2b0fa6fc52a5acd88653f")
 	must(t, err)
-	m := objectstest.NewMemory()
+	m := objstoretest.NewMemory()
 	m.SetRaw("points/a.sealed.point", raw)
 	if got, err := withKeys(t, m, oldKey).Get(t.Context(), "points/a.point"); string(got) != "hello" {
 		t.Errorf("%q, %v", got, err)
@@ -94,26 +94,26 @@ func TestObjectInFirstEncryptionFormatDecrypts(t *testing.T) {
 }
 
 func TestParseKeysAcceptsCommonFormats(t *testing.T) {
-	want, err := objects.ParseKeys(newKey)
+	want, err := objstore.ParseKeys(newKey)
 	must(t, err)
 	const base64 = "+/v7+/v7+/v7+/v7+/v7+/v7+/v7+/v7+/v7+/v7+/s="
 	for _, text := range []string{
 		base64, strings.ToUpper(newKey), "# 2026\r\n " + base64 + " # new\r\n\r\n" + oldKey, base64 + ", " + oldKey,
 		strings.NewReplacer("+", "-", "/", "_", "=", "").Replace(base64),
 	} {
-		if got, err := objects.ParseKeys(text); err != nil || got[0] != want[0] {
+		if got, err := objstore.ParseKeys(text); err != nil || got[0] != want[0] {
 			t.Errorf("%q: %v, %v", text, got, err)
 		}
 	}
 	for _, text := range []string{"", "# none", "hunter2", newKey[2:], newKey + "\nhunter2"} {
-		if _, err := objects.ParseKeys(text); err == nil || strings.Contains(err.Error(), "hunter") {
+		if _, err := objstore.ParseKeys(text); err == nil || strings.Contains(err.Error(), "hunter") {
 			t.Errorf("%q: %v", text, err)
 		}
 	}
 }
 
 func FuzzDecrypt(f *testing.F) {
-	m := objectstest.NewMemory()
+	m := objstoretest.NewMemory()
 	s := withKeys(f, m, oldKey)
 	must(f, s.Put(f.Context(), "a.piece", hello))
 	f.Add(m.Raw("a.sealed.piece"), uint32(1), uint8(3))

@@ -1,4 +1,4 @@
-package objects
+package objstore
 
 import "github.com/karstlog/karst/internal/vfs"
 

@@ -1,9 +1,9 @@
-// Package objects keeps named, immutable objects in a directory or a bucket.
+// Package objstore keeps named, immutable objects in a directory or a bucket.
 //
 // A Backend makes single requests to one kind of store. A Client turns a Backend into a Store, by
 // adding timeouts, retries, limits on concurrent requests, encryption and metrics. Package open
 // builds both from a broker's settings.
-package objects
+package objstore
 
 import (
 	"bytes"

@@ -1,4 +1,4 @@
-package stored
+package storereader
 
 import (
 	"context"
@@ -19,7 +19,7 @@ type KeyCheck struct {
 }
 
 // Check returns an error unless this broker may write objects.
-func (k *KeyCheck) Check(ctx context.Context, store objects.Store, im *metadata.Image) error {
+func (k *KeyCheck) Check(ctx context.Context, store objstore.Store, im *metadata.Image) error {
 	if k.verified.Load() {
 		return nil
 	}
@@ -33,14 +33,14 @@ func (k *KeyCheck) Check(ctx context.Context, store objects.Store, im *metadata.
 
 // ReadNewest reads one byte of the point and of the catalog that the cluster has written last. That
 // shows whether this broker has the right encryption key. exists is false if there is neither.
-func ReadNewest(ctx context.Context, store objects.Store, im *metadata.Image) (exists bool, err error) {
+func ReadNewest(ctx context.Context, store objstore.Store, im *metadata.Image) (exists bool, err error) {
 	read := func(key string) error { return store.GetRange(ctx, key, 0, make([]byte, 1)) }
 	backup, err := newestBackupKey(ctx, store, metadata.StampOf(im).Generation)
 	if err != nil {
 		return false, err
 	}
 	if backup != "" {
-		if err = read(backup); err != nil && !IsMissingOrCorrupt(err) && !errors.Is(err, objects.ErrColdStorage) {
+		if err = read(backup); err != nil && !IsMissingOrCorrupt(err) && !errors.Is(err, objstore.ErrColdStorage) {
 			return true, err
 		}
 		exists = err == nil
@@ -52,9 +52,9 @@ func ReadNewest(ctx context.Context, store objects.Store, im *metadata.Image) (e
 }
 
 // newestBackupKey returns the key of the last point of an ownership generation, or "".
-func newestBackupKey(ctx context.Context, store objects.Store, generation uint32) (key string, err error) {
+func newestBackupKey(ctx context.Context, store objstore.Store, generation uint32) (key string, err error) {
 	newest := metadata.Stamp{Generation: generation}
-	err = store.List(ctx, archive.BackupsPrefix, func(o objects.Object) error {
+	err = store.List(ctx, archive.BackupsPrefix, func(o objstore.Object) error {
 		if k, ok := archive.ParseKey(o.Name); ok && k.Name.Generation == generation && k.Name.Compare(newest) >= 0 {
 			key, newest = o.Name, k.Name.Stamp
 		}

@@ -1,4 +1,4 @@
-package stored
+package storereader
 
 import (
 	"context"
@@ -14,7 +14,7 @@ import (
 // object.
 func ReadOwner(ctx context.Context, store Store) (archive.Owner, error) {
 	object, err := store.Get(ctx, archive.OwnerKey)
-	if errors.Is(err, objects.ErrNotFound) {
+	if errors.Is(err, objstore.ErrNotFound) {
 		return archive.Owner{}, nil
 	} else if err != nil {
 		return archive.Owner{}, err

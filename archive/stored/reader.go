@@ -1,7 +1,7 @@
-// Package stored reads a store's owner, catalogs and pieces, rebuilds lost catalogs, and truncates
+// Package storereader reads a store's owner, catalogs and pieces, rebuilds lost catalogs, and truncates
 // archives. It verifies every checksum, caches nothing, and waits for each request. Damage is an
 // *archive.CorruptionError.
-package stored
+package storereader
 
 import (
 	"context"
@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// Store has the methods of objects.Store that read.
+// Store has the methods of objstore.Store that read.
 type Store interface {
 	Get(ctx context.Context, name string) ([]byte, error)
 	GetRange(ctx context.Context, name string, offset int64, p []byte) error

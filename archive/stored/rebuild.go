@@ -1,4 +1,4 @@
-package stored
+package storereader
 
 import (
 	"cmp"
@@ -45,7 +45,7 @@ const (
 // Lister is a Store that can also list its objects.
 type Lister interface {
 	Store
-	List(ctx context.Context, dir string, each func(objects.Object) error) error
+	List(ctx context.Context, dir string, each func(objstore.Object) error) error
 }
 
 // OriginLookup returns the origin of a generation.
@@ -54,7 +54,7 @@ type OriginLookup func(ctx context.Context, generation uint32) (archive.Origin, 
 // IsMissingOrCorrupt reports whether an error means that an object is missing or damaged. An object whose
 // encryption key is lacking is not gone.
 func IsMissingOrCorrupt(err error) bool {
-	return errors.Is(err, objects.ErrNotFound) || errors.Is(err, objects.ErrCorrupt) ||
+	return errors.Is(err, objstore.ErrNotFound) || errors.Is(err, objstore.ErrCorrupt) ||
 		errors.As(err, new(*archive.CorruptionError))
 }
 
@@ -156,7 +156,7 @@ func (s *rebuilder) isInherited(name metadata.ObjectName) bool {
 
 func (s *rebuilder) readInventory(ctx context.Context, origins OriginLookup) error {
 	catalogs, inherits := map[metadata.ObjectName]int64{}, false
-	if err := s.store.List(ctx, archive.PartitionPrefix(s.ID), func(o objects.Object) error {
+	if err := s.store.List(ctx, archive.PartitionPrefix(s.ID), func(o objstore.Object) error {
 		switch k, ok := archive.ParseKey(o.Name); {
 		case !ok || k.Name.Compare(s.Pointer.Catalog.Stamp) > 0:
 		case k.Kind == archive.KindDataObject:

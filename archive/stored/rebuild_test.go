@@ -1,4 +1,4 @@
-package stored
+package storereader
 
 import (
 	"context"
@@ -21,7 +21,7 @@ import (
 // history writes the objects of one partition, as its leaders would.
 type history struct {
 	t       *testing.T
-	store   *objectstest.Memory
+	store   *objstoretest.Memory
 	id      metadata.PartitionID
 	now     metadata.Stamp
 	random  uint64
@@ -33,7 +33,7 @@ type history struct {
 
 func newHistory(t *testing.T) *history {
 	return &history{
-		t: t, store: objectstest.NewMemory(), id: metadata.PartitionID{Topic: uuid.UUID{1}},
+		t: t, store: objstoretest.NewMemory(), id: metadata.PartitionID{Topic: uuid.UUID{1}},
 		now: metadata.Stamp{Generation: 1}, batches: map[metadata.ObjectName][]batch.Batch{},
 	}
 }
@@ -190,9 +190,9 @@ func TestRebuildReportsLostOffsets(t *testing.T) {
 	h.store.SetRaw(archive.DataObjectKey(h.id, c.Name), object)
 	h.expect(h.rebuild(p, false), []archive.Range{{Start: 0, End: 2}, {Start: 4, End: 6}, {Start: 7, End: 8}}, b, d)
 
-	h.store.SetFault(objectstest.Fault{Err: objectstest.ErrUnavailable}, objects.Get)
+	h.store.SetFault(objstoretest.Fault{Err: objstoretest.ErrUnavailable}, objstore.Get)
 	_, err := RebuildCatalog(t.Context(), h.store, h.originOf, LostCatalog{ID: h.id, Pointer: p})
-	if !errors.Is(err, objectstest.ErrUnavailable) {
+	if !errors.Is(err, objstoretest.ErrUnavailable) {
 		t.Errorf("a store that is away gives %v", err)
 	}
 }

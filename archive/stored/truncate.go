@@ -1,4 +1,4 @@
-package stored
+package storereader
 
 import (
 	"bytes"
@@ -21,7 +21,7 @@ import (
 // returns its pointer for the caller to commit. It is for a mirror's recovery, which truncates a
 // log below the archive's end. keep must lie within the archive. Existing objects stay as they are,
 // so earlier backups keep the removed records.
-func Truncate(ctx context.Context, store objects.Store, im *metadata.Image, id metadata.PartitionID, keep archive.Range,
+func Truncate(ctx context.Context, store objstore.Store, im *metadata.Image, id metadata.PartitionID, keep archive.Range,
 ) (metadata.ArchivePointer, error) {
 	if err := CheckOwner(ctx, store, im); err != nil {
 		return metadata.ArchivePointer{}, err
@@ -50,11 +50,11 @@ func Truncate(ctx context.Context, store objects.Store, im *metadata.Image, id m
 	if err != nil {
 		return metadata.ArchivePointer{}, err
 	}
-	return pointer, store.Put(ctx, archive.CatalogKey(id, name), objects.Bytes(object))
+	return pointer, store.Put(ctx, archive.CatalogKey(id, name), objstore.Bytes(object))
 }
 
 // putPrefix stores the batches of a piece below the offset end as a new piece, if there are any.
-func (p Partition) putPrefix(ctx context.Context, store objects.Store, obj archive.DataObject, end int64,
+func (p Partition) putPrefix(ctx context.Context, store objstore.Store, obj archive.DataObject, end int64,
 	name metadata.ObjectName,
 ) ([]archive.DataObject, error) {
 	index, err := p.Index(ctx, obj)
@@ -68,7 +68,7 @@ func (p Partition) putPrefix(ctx context.Context, store objects.Store, obj archi
 	aborted := slices.DeleteFunc(index.Aborted, func(a files.AbortedTxn) bool { return a.Last >= end })
 	head, tail := builder.Finish(p.ID, name, aborted)
 	head.UploadedMillis, head.Merges = obj.UploadedMillis, obj.Merges
-	body := objects.Body{Size: head.ObjectBytes(), Open: func() io.Reader {
+	body := objstore.Body{Size: head.ObjectBytes(), Open: func() io.Reader {
 		batches := &cursorReader{ctx: ctx, cursor: p.OpenDataObject(obj, obj.Start)}
 		return io.MultiReader(io.LimitReader(batches, head.Bytes), bytes.NewReader(tail))
 	}}

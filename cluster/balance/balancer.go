@@ -1,4 +1,4 @@
-// Package balance decides what karst.balance=auto moves, and when. It is pure: the controller calls
+// Package autobalance decides what karst.balance=auto moves, and when. It is pure: the controller calls
 // Auto.Step once a second, and proposes the commands.
 //
 // Only three causes make a plan: a broker that has been dead for long, a new broker that has not
@@ -8,7 +8,7 @@
 //
 // The image records which moves are automatic, and which brokers have had their share. Only the
 // rest of the plan is in memory. A new controller lets the running moves end, and plans anew.
-package balance
+package autobalance
 
 import (
 	"cmp"
@@ -52,7 +52,7 @@ type Decision struct {
 	// step decides again.
 	Commands []metadata.Command
 	// Planned summarizes a new plan with moves, if this step has made one. It is only for logging.
-	Planned *planner.Summary
+	Planned *placement.Summary
 }
 
 // Status says what the balancer is doing. Its texts never name a topic.
@@ -67,8 +67,8 @@ type Balancer struct {
 	Status
 	availability  map[metadata.BrokerID]availability
 	plannedStates map[metadata.BrokerID]brokerState // the brokers' states when the plan was made
-	goal          planner.Goal
-	queue         []planner.Reassignment // moves of the plan that have not been seen to begin
+	goal          placement.Goal
+	queue         []placement.Reassignment // moves of the plan that have not been seen to begin
 	// evenPlan is set while the plan is one that gives every broker its share of the replicas. When
 	// it ends, the image records these brokers as balanced.
 	evenPlan bool
@@ -85,7 +85,7 @@ type Balancer struct {
 type removedReplica struct {
 	controller.TopicPartition
 	broker int32
-	goal   planner.Goal // the goal of the plan that moved the replica
+	goal   placement.Goal // the goal of the plan that moved the replica
 	at     time.Time
 }
 
@@ -149,7 +149,7 @@ func (s *step) planIfNeeded() {
 			return
 		}
 		usage, _ := s.Usage(true)
-		s.planAndQueue(usage, planner.GoalRepair)
+		s.planAndQueue(usage, placement.GoalRepair)
 		if len(s.queue)+len(s.running) > 0 {
 			return
 		}
@@ -160,9 +160,9 @@ func (s *step) planIfNeeded() {
 	if len(s.running) > 0 {
 		return
 	}
-	cause, goal := s.newBrokerReason(), planner.GoalEvenLoad
+	cause, goal := s.newBrokerReason(), placement.GoalEvenLoad
 	if cause == "" {
-		cause, goal = s.fullDiskReason(), planner.GoalRelieveDisks
+		cause, goal = s.fullDiskReason(), placement.GoalRelieveDisks
 		if cause == "" {
 			return
 		}
@@ -176,12 +176,12 @@ func (s *step) planIfNeeded() {
 	if problem != "" {
 		return
 	}
-	if _, full := s.firstFullBroker(usage); goal == planner.GoalRelieveDisks && !full { // space was freed meanwhile
+	if _, full := s.firstFullBroker(usage); goal == placement.GoalRelieveDisks && !full { // space was freed meanwhile
 		s.Status = Status{}
 		return
 	}
 	plan := s.planAndQueue(usage, goal)
-	s.evenPlan = goal == planner.GoalEvenLoad
+	s.evenPlan = goal == placement.GoalEvenLoad
 	if s.evenPlan {
 		s.blockedByStrays = s.brokersBlockedByStrayLogs(plan, usage)
 	}
@@ -205,8 +205,8 @@ func (s *step) recordUpBrokersAsBalanced() {
 
 // brokersBlockedByStrayLogs returns the new brokers that would get more data if their stray logs
 // (logs no longer assigned to them) were deleted.
-func (s *step) brokersBlockedByStrayLogs(plan planner.Plan, usage controller.Usage) (ids []metadata.BrokerID) {
-	had, r := s.image.Configs(metadata.BalancedBrokers), s.placementRequest(usage, planner.GoalEvenLoad)
+func (s *step) brokersBlockedByStrayLogs(plan placement.Plan, usage controller.Usage) (ids []metadata.BrokerID) {
+	had, r := s.image.Configs(metadata.BalancedBrokers), s.placementRequest(usage, placement.GoalEvenLoad)
 	for i, b := range r.Brokers {
 		id := metadata.BrokerID(b.ID)
 		if _, old := had[strconv.Itoa(int(id))]; !old && usage.Disks[id].Strays > 0 {
@@ -216,9 +216,9 @@ func (s *step) brokersBlockedByStrayLogs(plan planner.Plan, usage controller.Usa
 	if len(ids) == 0 {
 		return nil
 	}
-	withoutStrays, _ := planner.NewPlan(r) // it cannot fail; see planAndQueue
+	withoutStrays, _ := placement.NewPlan(r) // it cannot fail; see planAndQueue
 	return slices.DeleteFunc(ids, func(id metadata.BrokerID) bool {
-		i := slices.IndexFunc(plan.Brokers, func(b planner.BrokerSummary) bool { return b.Broker == int32(id) })
+		i := slices.IndexFunc(plan.Brokers, func(b placement.BrokerSummary) bool { return b.Broker == int32(id) })
 		return withoutStrays.Brokers[i].After.Bytes <= plan.Brokers[i].After.Bytes
 	})
 }
@@ -259,10 +259,10 @@ func (s *step) firstFullBroker(m controller.Usage) (broker int32, found bool) {
 	return 0, false
 }
 
-// headroom returns how many more bytes each broker can take (planner.Headroom). It leaves out
+// headroom returns how many more bytes each broker can take (placement.Headroom). It leaves out
 // brokers that have not reported their disks.
 func (s *step) headroom(m controller.Usage) map[int32]int64 {
-	all := planner.Headroom(controller.PlacementBrokers(s.View, m))
+	all := placement.Headroom(controller.PlacementBrokers(s.View, m))
 	maps.DeleteFunc(all, func(id int32, _ int64) bool { return !hasReportedDisks(m, id) })
 	return all
 }
@@ -292,8 +292,8 @@ func (s *step) recordBalancedBrokers(has func(id metadata.BrokerID, had bool) bo
 }
 
 // planAndQueue runs the planner and queues its moves.
-func (s *step) planAndQueue(usage controller.Usage, goal planner.Goal) planner.Plan {
-	plan, _ := planner.NewPlan(s.placementRequest(usage, goal)) // with KeepRacks and no Factor, Make cannot fail
+func (s *step) planAndQueue(usage controller.Usage, goal placement.Goal) placement.Plan {
+	plan, _ := placement.NewPlan(s.placementRequest(usage, goal)) // with KeepRacks and no Factor, Make cannot fail
 	s.goal, s.queue = goal, plan.Reassignments
 	if len(plan.Reassignments) > 0 {
 		s.Planned = &plan.Summary
@@ -301,15 +301,15 @@ func (s *step) planAndQueue(usage controller.Usage, goal planner.Goal) planner.P
 	return plan
 }
 
-func (s *step) placementRequest(usage controller.Usage, goal planner.Goal) planner.Request {
+func (s *step) placementRequest(usage controller.Usage, goal placement.Goal) placement.Request {
 	r := controller.PlacementRequest(s.View, usage, goal)
 	r.KeepRacks = true
 	for i, b := range r.Brokers {
 		switch state := s.brokers[metadata.BrokerID(b.ID)]; {
-		case state == longDead && goal == planner.GoalRepair:
-			r.Brokers[i].Role = planner.RoleLeaving
+		case state == longDead && goal == placement.GoalRepair:
+			r.Brokers[i].Role = placement.RoleLeaving
 		case state != up || !hasReportedDisks(usage, b.ID):
-			r.Brokers[i].Role = planner.RoleClosed
+			r.Brokers[i].Role = placement.RoleClosed
 		}
 	}
 	avoid := map[controller.TopicPartition][]int32{}

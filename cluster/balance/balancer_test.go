@@ -1,4 +1,4 @@
-package balance
+package autobalance
 
 import (
 	"cmp"
@@ -129,7 +129,7 @@ func (w *simCluster) measure(bool) (controller.Usage, string) {
 			used[id] += size
 		}
 		if p.Leader == metadata.NoBroker || w.unconfirmed {
-			size = planner.UnknownSize
+			size = placement.UnknownSize
 		}
 		m.Topics[t.ID] = controller.TopicUsage{Bytes: append(m.Topics[t.ID].Bytes, size), Traffic: w.traffic}
 	})

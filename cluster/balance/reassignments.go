@@ -1,4 +1,4 @@
-package balance
+package autobalance
 
 import (
 	"cmp"
@@ -105,13 +105,13 @@ func (s *step) addAlterPartitions(changes []metadata.PartitionChange) {
 // dequeueStarted removes from the queue the moves that have started, and the moves whose
 // partitions somebody else has changed.
 func (s *step) dequeueStarted() {
-	s.queue = slices.DeleteFunc(s.queue, func(planned planner.Reassignment) bool {
+	s.queue = slices.DeleteFunc(s.queue, func(planned placement.Reassignment) bool {
 		m, ok := s.findReassignment(planned.Topic, planned.Index)
 		if !ok {
 			return true
 		}
 		target := controller.TargetReplicas(m.Partition)
-		if s.goal != planner.GoalRepair && slices.Equal(target, planned.To) {
+		if s.goal != placement.GoalRepair && slices.Equal(target, planned.To) {
 			for _, id := range planned.From {
 				if !slices.Contains(target, id) {
 					s.removed = append(s.removed, removedReplica{m.topicPartition(), id, s.goal, s.Now})
@@ -153,7 +153,7 @@ type pendingFetch struct{ bytes, traffic int64 }
 // startQueued starts as many of the queued moves as their target brokers can take.
 func (s *step) startQueued() {
 	usage, problem := s.Usage(false)
-	if s.goal != planner.GoalRepair {
+	if s.goal != placement.GoalRepair {
 		if s.Paused = cmp.Or(s.unhealthyReason(), problem); s.Paused != "" {
 			return
 		}

@@ -15,7 +15,7 @@ func placementView(t *testing.T, racks, states string) View {
 	v, list := rackLayout{racks, states, states}.view(t)
 	for _, s := range list {
 		if s.Impaired {
-			v.Impaired.Brokers = append(v.Impaired.Brokers, impair.Broker{ID: s.Broker, Cause: impair.LogDirUnwritable})
+			v.Impaired.Brokers = append(v.Impaired.Brokers, impairment.Broker{ID: s.Broker, Cause: impairment.LogDirUnwritable})
 		}
 	}
 	return v

@@ -31,12 +31,12 @@ type View struct {
 	// StaticConfig are this broker's settings from file, environment and flags.
 	StaticConfig map[string]string
 	// PeerDefaults are those of the other brokers.
-	PeerDefaults agree.Defaults
+	PeerDefaults expiry.Defaults
 	// Defaults apply where a request to create a topic gives no value.
 	Defaults config.Topics
 	// Impaired brokers lead only where no other replica is fitter, and get new partitions only if
 	// the other brokers are too few.
-	Impaired impair.State
+	Impaired impairment.State
 
 	minISRCache *minISRCache  // for the most recent topic; nil: no caching
 	isrLists    *isrListCache // if nil, changes do not share their ISR lists

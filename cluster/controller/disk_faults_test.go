@@ -28,7 +28,7 @@ func TestUnwritableBrokerLeadsOnlyAsLastResort(t *testing.T) {
 	} {
 		s := threeBrokers(t)
 		v := s.view()
-		v.Impaired = impaired(impair.LogDirUnwritable, c.unwritable...)
+		v.Impaired = impaired(impairment.LogDirUnwritable, c.unwritable...)
 		s.apply(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: c.decide(v)})
 		if topic, _ := s.im.Topic("t"); topic.Partitions[0].Leader != c.leader {
 			t.Errorf("%s: %+v, want leader %d", c.name, topic.Partitions[0], c.leader)
@@ -40,7 +40,7 @@ func TestUnwritableBrokerLeadsOnlyAsLastResort(t *testing.T) {
 	if len(v.ElectPreferredLeaders(1, settled)) != 1 {
 		t.Fatal("the preferred replica does not get its leadership")
 	}
-	v.Impaired = impaired(impair.LogDirUnwritable, 2)
+	v.Impaired = impaired(impairment.LogDirUnwritable, 2)
 	if len(v.ElectPreferredLeaders(1, settled)) != 0 {
 		t.Error("the preferred replica gets a leadership although it cannot write")
 	}
@@ -50,7 +50,7 @@ func TestBrokersWithUnwritableMetadataLogLeaveOnlyLargeISRs(t *testing.T) {
 	s := threeBrokers(t)
 	for range 2 {
 		v := s.view()
-		v.Impaired = impaired(impair.MetadataUnwritable, 1, 2, 3)
+		v.Impaired = impaired(impairment.MetadataUnwritable, 1, 2, 3)
 		changes := v.AvoidImpaired()
 		s.apply(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: changes})
 		topic, _ := s.im.Topic("t")
@@ -62,7 +62,7 @@ func TestBrokersWithUnwritableMetadataLogLeaveOnlyLargeISRs(t *testing.T) {
 
 func TestNewPartitionsAvoidBrokersThatCannotWrite(t *testing.T) {
 	v := threeBrokers(t).view()
-	v.Impaired = impaired(impair.LogDirUnwritable, 2)
+	v.Impaired = impaired(impairment.LogDirUnwritable, 2)
 	for factor := 1; factor <= 3; factor++ {
 		for _, replicas := range v.placeReplicas(0, 12, factor, 1, 0) {
 			if at := slices.Index(replicas, 2); len(replicas) != factor || at == 0 || at == 1 {
@@ -70,7 +70,7 @@ func TestNewPartitionsAvoidBrokersThatCannotWrite(t *testing.T) {
 			}
 		}
 	}
-	v.Impaired = impaired(impair.LogDirUnwritable, 1, 2, 3)
+	v.Impaired = impaired(impairment.LogDirUnwritable, 1, 2, 3)
 	if got := slices.Concat(v.placeReplicas(0, 3, 1, 1, 0)...); !slices.Equal(got, []metadata.BrokerID{1, 2, 3}) {
 		t.Errorf("no broker can write: %v, want one partition on each", got)
 	}
@@ -126,11 +126,11 @@ func TestEmptyLogsAreElectedUnlessTheirDisksAreNew(t *testing.T) {
 		"with records": {[]LogEnd{{Replica: v.member(2), End: 1}}, true},
 		"damaged":      {[]LogEnd{{Replica: v.member(2), Unservable: true}}, true},
 	} {
-		for _, causes := range []mark.Causes{0, mark.Suspect, mark.NewDisk} {
+		for _, causes := range []incomplete.Causes{0, incomplete.Suspect, incomplete.NewDisk} {
 			ends := append(c.other,
 				LogEnd{Replica: v.member(1), Causes: causes}, LogEnd{Replica: v.member(3), Causes: causes})
-			waits := causes == mark.NewDisk && c.mayHaveRecords
-			if change, ok := v.Recover(topic, 0, ends, 0); ok == waits || change.Leader == 2 && causes != mark.NewDisk {
+			waits := causes == incomplete.NewDisk && c.mayHaveRecords
+			if change, ok := v.Recover(topic, 0, ends, 0); ok == waits || change.Leader == 2 && causes != incomplete.NewDisk {
 				t.Errorf("broker 2 is %s, the others are marked %q: leader %d, %v", name, causes, change.Leader, ok)
 			}
 		}

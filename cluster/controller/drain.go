@@ -106,7 +106,7 @@ func (v View) ReplicaCounts(id metadata.BrokerID) (replicas, moving int) {
 }
 
 // DecommissionProgress returns the counts of Leaving, and whether the broker is draining.
-func (v View) DecommissionProgress(id metadata.BrokerID) (p private.DecommissionProgress) {
+func (v View) DecommissionProgress(id metadata.BrokerID) (p kctlmsg.DecommissionProgress) {
 	p.Left, p.Reassigning = v.ReplicaCounts(id)
 	if b, ok := v.Image.Broker(id); ok {
 		p.Draining, p.Incarnation = b.Draining, b.Incarnation.String()

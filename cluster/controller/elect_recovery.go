@@ -33,8 +33,8 @@ type LogEnd struct {
 	Epoch         metadata.LeaderEpoch // the last batch's epoch; -1 for an empty log
 	End           int64
 	HighWatermark int64
-	Causes        mark.Causes
-	FirstHole     int64 // with mark.Repaired
+	Causes        incomplete.Causes
+	FirstHole     int64 // with incomplete.Repaired
 	// Unservable means that the log is damaged or offline. The replica counts as having answered,
 	// but cannot be elected. With BeforeCorruption, Epoch and End are those from before the damage.
 	Unservable, BeforeCorruption bool
@@ -42,7 +42,7 @@ type LogEnd struct {
 
 func (e LogEnd) isComplete() bool { return !e.Unservable && !e.Causes.IndicatesLoss() }
 
-func (e LogEnd) hasHoles() bool { return e.Causes&mark.Repaired != 0 }
+func (e LogEnd) hasHoles() bool { return e.Causes&incomplete.Repaired != 0 }
 
 func (e LogEnd) mayHideRecords() bool { return e.Unservable && (!e.BeforeCorruption || e.End > 0) }
 
@@ -97,7 +97,7 @@ func (v View) lastKnownUnfenced(p *metadata.Partition) bool {
 type RecoveryElection struct {
 	metadata.PartitionChange
 	// Behind says that the new leader may lack committed records without knowing it. Its log must
-	// get mark.ElectedOutOfSync before the change is proposed.
+	// get incomplete.ElectedOutOfSync before the change is proposed.
 	Behind bool
 }
 
@@ -172,7 +172,7 @@ func (b candidateLogs) decide(waited time.Duration) (best *LogEnd, complete bool
 		return best, true
 	case member == nil, !trusted && best.End == 0 && slices.ContainsFunc(b.members, LogEnd.mayHideRecords):
 		return nil, false // a mount or a repair may bring their records back
-	case member.End == 0 && member.Causes&mark.NewDisk != 0 &&
+	case member.End == 0 && member.Causes&incomplete.NewDisk != 0 &&
 		(b.unknownLog || slices.ContainsFunc(b.others, hasRecords)): // the real disk may return
 		return nil, false
 	case trusted && (best.HighWatermark <= member.End || best.Replica == member.Replica):
@@ -187,7 +187,7 @@ func (b candidateLogs) decide(waited time.Duration) (best *LogEnd, complete bool
 
 // isIntact is whole, but for the mark of an election that was not completed.
 func (e LogEnd) isIntact() bool {
-	return !e.Unservable && !(e.Causes &^ mark.ElectedOutOfSync).IndicatesLoss()
+	return !e.Unservable && !(e.Causes &^ incomplete.ElectedOutOfSync).IndicatesLoss()
 }
 
 // reportedLogEnd returns the log end that a broker's current incarnation has reported, or nil.

@@ -9,7 +9,7 @@ import (
 )
 
 // Handover asks a partition's leader to prepare for a planned change of leader. See
-// partition.HandoverWait.
+// replication.HandoverWait.
 type Handover struct {
 	TopicID   uuid.UUID
 	Partition int32

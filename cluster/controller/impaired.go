@@ -74,7 +74,7 @@ func (v View) unreachableELR(p *metadata.Partition) []metadata.BrokerID {
 }
 
 // AvoidImpaired gives each partition its fittest leader, and takes the followers that
-// impair.State.Excludes out of its ISR. If no replica can write, the leader stays and serves reads.
+// impairment.State.Excludes out of its ISR. If no replica can write, the leader stays and serves reads.
 func (v View) AvoidImpaired() []metadata.PartitionChange {
 	return v.avoidImpairedIn(func(*metadata.Topic) bool { return true })
 }
@@ -136,10 +136,10 @@ func (v View) avoidImpaired(t *metadata.Topic, partition int32) (metadata.Partit
 
 // withoutExcluded removes followers one by one, so that each decision counts those that are left.
 func (v View) withoutExcluded(c *metadata.PartitionChange, isr []metadata.BrokerID) []metadata.Member {
-	left := make([]impair.Replica, len(isr))
+	left := make([]impairment.Replica, len(isr))
 	for i, id := range isr {
 		b, _ := v.Image.Broker(id)
-		left[i] = impair.Replica{ID: id, Rack: b.Rack, Leaving: b.Draining, Adding: slices.Contains(c.Adding, id)}
+		left[i] = impairment.Replica{ID: id, Rack: b.Rack, Leaving: b.Draining, Adding: slices.Contains(c.Adding, id)}
 	}
 	for i := 0; i < len(left); {
 		if v.Impaired.Excludes(c.Leader, left[i], left, int(c.MinInsync)) {

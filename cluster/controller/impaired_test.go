@@ -8,9 +8,9 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-func impaired(cause impair.Cause, ids ...metadata.BrokerID) (s impair.State) {
+func impaired(cause impairment.Cause, ids ...metadata.BrokerID) (s impairment.State) {
 	for _, id := range ids {
-		s.Brokers = append(s.Brokers, impair.Broker{ID: id, Cause: cause})
+		s.Brokers = append(s.Brokers, impairment.Broker{ID: id, Cause: cause})
 	}
 	return s
 }
@@ -18,18 +18,18 @@ func impaired(cause impair.Cause, ids ...metadata.BrokerID) (s impair.State) {
 // The leader has shrunk the ISR to itself.
 func TestELRReplacesALiveLeaderOnlyIfItCannotRejoin(t *testing.T) {
 	drain := func(v View) []metadata.PartitionChange { c, _, _ := v.Drain(1, true); return c.Changes }
-	cut := []impair.Link{{A: 1, B: 2, Cause: impair.Unreachable}, {A: 1, B: 3, Cause: impair.Unreachable}}
+	cut := []impairment.Link{{A: 1, B: 2, Cause: impairment.Unreachable}, {A: 1, B: 3, Cause: impairment.Unreachable}}
 	for _, c := range []struct {
 		name   string
-		state  impair.State
+		state  impairment.State
 		decide func(View) []metadata.PartitionChange
 		leader metadata.BrokerID
 	}{
-		{"cut off", impair.State{Links: cut}, View.AvoidImpaired, 2},
-		{"cut off, without steps", impair.State{Links: cut, ReportOnly: true}, View.AvoidImpaired, 1},
-		{"cut off and drained", impair.State{Links: cut, ReportOnly: true}, drain, 2},
-		{"drained", impair.State{}, drain, 1},
-		{"slow", impaired(impair.SlowDisk, 1), View.AvoidImpaired, 1},
+		{"cut off", impairment.State{Links: cut}, View.AvoidImpaired, 2},
+		{"cut off, without steps", impairment.State{Links: cut, ReportOnly: true}, View.AvoidImpaired, 1},
+		{"cut off and drained", impairment.State{Links: cut, ReportOnly: true}, drain, 2},
+		{"drained", impairment.State{}, drain, 1},
+		{"slow", impaired(impairment.SlowDisk, 1), View.AvoidImpaired, 1},
 	} {
 		s := threeBrokers(t)
 		v := s.view()
@@ -51,7 +51,7 @@ func TestELRReplacesALiveLeaderOnlyIfItCannotRejoin(t *testing.T) {
 
 func TestDrainedBrokerStaysInISRIfOtherMembersAreDisconnected(t *testing.T) {
 	v := threeBrokers(t).view()
-	v.Impaired.Links = []impair.Link{{A: 2, B: 3, Cause: impair.Unreachable}}
+	v.Impaired.Links = []impairment.Link{{A: 2, B: 3, Cause: impairment.Unreachable}}
 	drain, _, _ := v.Drain(1, true)
 	if c := drain.Changes[0]; c.Leader != 2 || c.ISR[0].Broker != 1 {
 		t.Errorf("%+v, want leader 2 with broker 1 in sync", c)
@@ -63,7 +63,7 @@ func TestReassignmentElectsALeaderThatCanReachTheNewReplica(t *testing.T) {
 	s.line("brokers", []string{"id=4"})
 	s.line("decide", []string{"reassign", "topic=t", "to=1,2,4"})
 	v := s.view()
-	v.Impaired.Links = []impair.Link{{A: 1, B: 4, Cause: impair.Unreachable}}
+	v.Impaired.Links = []impairment.Link{{A: 1, B: 4, Cause: impairment.Unreachable}}
 	if c := v.AvoidImpaired(); len(c) != 1 || c[0].Leader != 2 {
 		t.Errorf("%+v, want leader 2", c)
 	}

@@ -17,7 +17,7 @@ type ISRChange struct {
 	ISR            []metadata.Member
 	// Successor, if set, is the member of ISR that takes the leadership over. A leader that leaves itself out of ISR lacks
 	// committed records, and does not stay eligible. A successor that was not eligible begins
-	// alone, and needs mark.ElectedOutOfSync.
+	// alone, and needs incomplete.ElectedOutOfSync.
 	Successor *metadata.Member
 	// LossReported says that the leader has already reported whatever the successor may lack, which then
 	// needs no mark.

@@ -21,32 +21,32 @@ type Usage struct {
 
 // TopicUsage has a topic's sizes and traffic.
 type TopicUsage struct {
-	Bytes   []int64 // by partition, on its leader's disk; planner.UnknownSize without a confirmed leader
+	Bytes   []int64 // by partition, on its leader's disk; placement.UnknownSize without a confirmed leader
 	Traffic int64   // bytes per second into each partition, on average
 }
 
-// Disk is the size and usage of a broker's log directories in bytes; see planner.Broker.
+// Disk is the size and usage of a broker's log directories in bytes; see placement.Broker.
 type Disk struct {
 	Capacity, Used int64
 	Strays         int64 // the part of Used taken by logs that were set aside
 }
 
-// Size returns a partition's size, or planner.UnknownSize.
+// Size returns a partition's size, or placement.UnknownSize.
 func (m TopicUsage) Size(partition int) int64 {
 	if partition >= len(m.Bytes) {
-		return planner.UnknownSize
+		return placement.UnknownSize
 	}
 	return m.Bytes[partition]
 }
 
 // PlacementBrokers converts the registered brokers to the planner's type. Brokers that may get replicas have
-// the role planner.RoleOpen.
-func PlacementBrokers(v View, m Usage) (all []planner.Broker) {
+// the role placement.RoleOpen.
+func PlacementBrokers(v View, m Usage) (all []placement.Broker) {
 	for _, b := range v.Image.Brokers() {
-		place := planner.Broker{ID: int32(b.ID), Rack: b.Rack, Capacity: m.Disks[b.ID].Capacity, Used: m.Disks[b.ID].Used}
+		place := placement.Broker{ID: int32(b.ID), Rack: b.Rack, Capacity: m.Disks[b.ID].Capacity, Used: m.Disks[b.ID].Used}
 		place.Unavailable = b.Fenced || b.Draining
 		if v.eligible(b.ID) {
-			place.Role = planner.RoleOpen
+			place.Role = placement.RoleOpen
 		}
 		all = append(all, place)
 	}
@@ -54,13 +54,13 @@ func PlacementBrokers(v View, m Usage) (all []planner.Broker) {
 }
 
 // PlacementRequest describes the cluster to the planner, as it will be when the running moves have ended.
-func PlacementRequest(v View, m Usage, goal planner.Goal) planner.Request {
-	r := planner.Request{Goal: goal, Brokers: PlacementBrokers(v, m)}
-	r.Partitions = make([]planner.Partition, 0, v.Image.PartitionCount())
+func PlacementRequest(v View, m Usage, goal placement.Goal) placement.Request {
+	r := placement.Request{Goal: goal, Brokers: PlacementBrokers(v, m)}
+	r.Partitions = make([]placement.Partition, 0, v.Image.PartitionCount())
 	for t := range v.Image.Topics() {
 		measured := m.Topics[t.ID]
 		for i := range t.Partitions {
-			r.Partitions = append(r.Partitions, planner.Partition{
+			r.Partitions = append(r.Partitions, placement.Partition{
 				Topic: t.Name, Index: int32(i), Replicas: TargetReplicas(&t.Partitions[i]),
 				Bytes: measured.Size(i), Traffic: measured.Traffic, Removing: removingReplicas(&t.Partitions[i]),
 			})
@@ -105,13 +105,13 @@ func NewReassignment(topic string, partition int32, brokers []int32) Reassignmen
 
 // PlanEvacuation plans the moves of a broker's replicas, except those that are already moving or
 // are Stranded. It returns an *AssignmentError unless every one of them can move.
-func PlanEvacuation(v View, id metadata.BrokerID, m Usage) (planner.Plan, error) {
-	r := PlacementRequest(v, m, planner.GoalRepair)
-	at := slices.IndexFunc(r.Brokers, func(b planner.Broker) bool { return b.ID == int32(id) })
+func PlanEvacuation(v View, id metadata.BrokerID, m Usage) (placement.Plan, error) {
+	r := PlacementRequest(v, m, placement.GoalRepair)
+	at := slices.IndexFunc(r.Brokers, func(b placement.Broker) bool { return b.ID == int32(id) })
 	if at < 0 { // the broker was unregistered although it has replicas
-		at, r.Brokers = len(r.Brokers), append(r.Brokers, planner.Broker{ID: int32(id), Unavailable: true})
+		at, r.Brokers = len(r.Brokers), append(r.Brokers, placement.Broker{ID: int32(id), Unavailable: true})
 	}
-	r.Brokers[at].Role = planner.RoleLeaving
+	r.Brokers[at].Role = placement.RoleLeaving
 	stranded := map[TopicPartition]bool{}
 	for _, s := range v.StrandedReplicas(id) {
 		stranded[s.TopicPartition] = true
@@ -119,8 +119,8 @@ func PlanEvacuation(v View, id metadata.BrokerID, m Usage) (planner.Plan, error)
 	for i, p := range r.Partitions {
 		r.Partitions[i].Fixed = stranded[TopicPartition{p.Topic, p.Index}]
 	}
-	plan, err := planner.NewPlan(r)
-	if e, ok := errors.AsType[*planner.TooFewBrokersError](err); ok {
+	plan, err := placement.NewPlan(r)
+	if e, ok := errors.AsType[*placement.TooFewBrokersError](err); ok {
 		advice := "Add a broker."
 		if e.Replicas > 1 {
 			advice = fmt.Sprintf("Add a broker, or reduce the replication factor: `kctl partition reassign %s -r %d "+
@@ -134,7 +134,7 @@ func PlanEvacuation(v View, id metadata.BrokerID, m Usage) (planner.Plan, error)
 }
 
 // CheckReassignments returns an *AssignmentError unless every move can begin and has a leader to copy from.
-func CheckReassignments(v View, reassignments []planner.Reassignment) error {
+func CheckReassignments(v View, reassignments []placement.Reassignment) error {
 	v.minISRCache = &minISRCache{}
 	for _, m := range reassignments {
 		c, err := v.Reassign(NewReassignment(m.Topic, m.Index, m.To))

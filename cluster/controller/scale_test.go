@@ -107,12 +107,12 @@ func TestOnlyOtherBrokersOfOneRackAreFencedTogether(t *testing.T) {
 }
 
 // unreachableState is the verdict on a broker with a closed port. Its links name every other broker.
-func unreachableState(v View, id metadata.BrokerID) impair.State {
-	s := impaired(impair.Unreachable, id)
+func unreachableState(v View, id metadata.BrokerID) impairment.State {
+	s := impaired(impairment.Unreachable, id)
 	s.Controller = 1
 	for _, b := range v.Image.Brokers() {
 		if b.ID != id {
-			s.Links = append(s.Links, impair.Link{A: min(id, b.ID), B: max(id, b.ID), Cause: impair.Unreachable})
+			s.Links = append(s.Links, impairment.Link{A: min(id, b.ID), B: max(id, b.ID), Cause: impairment.Unreachable})
 		}
 	}
 	return s
@@ -132,16 +132,16 @@ func TestAvoidImpairedSkipsPartitionsOnHealthyBrokers(t *testing.T) {
 func TestAvoidImpairedSkipsNoPartitionThatNeedsAChange(t *testing.T) {
 	v, random := threeRacks(t, 9, 1, 36), rand.New(rand.NewPCG(1, 1))
 	topic, _ := v.Image.Topic("t0")
-	causes := []impair.Cause{impair.Unreachable, impair.PacketLoss, impair.MetadataUnwritable, impair.LogDirUnwritable, impair.MetadataBehind}
+	causes := []impairment.Cause{impairment.Unreachable, impairment.PacketLoss, impairment.MetadataUnwritable, impairment.LogDirUnwritable, impairment.MetadataBehind}
 	for range 200 {
-		v.Impaired = impair.State{Controller: 1}
+		v.Impaired = impairment.State{Controller: 1}
 		for a := metadata.BrokerID(1); a <= 9; a++ {
 			if random.IntN(9) == 0 {
-				v.Impaired.Brokers = append(v.Impaired.Brokers, impair.Broker{ID: a, Cause: causes[random.IntN(5)]})
+				v.Impaired.Brokers = append(v.Impaired.Brokers, impairment.Broker{ID: a, Cause: causes[random.IntN(5)]})
 			}
 			for b := a + 1; b <= 9; b++ {
 				if random.IntN(12) == 0 {
-					v.Impaired.Links = append(v.Impaired.Links, impair.Link{A: a, B: b, Cause: causes[random.IntN(2)]})
+					v.Impaired.Links = append(v.Impaired.Links, impairment.Link{A: a, B: b, Cause: causes[random.IntN(2)]})
 				}
 			}
 		}
@@ -161,7 +161,7 @@ func TestAvoidImpairedSkipsNoPartitionThatNeedsAChange(t *testing.T) {
 func TestAvoidImpairedVisitsOnlyTopicsWhoseInputsChanged(t *testing.T) {
 	const topics, partitions = 5, 3
 	settled := threeRacks(t, 3, topics, partitions)
-	settled.Impaired = impaired(impair.MetadataUnwritable, 2)
+	settled.Impaired = impaired(impairment.MetadataUnwritable, 2)
 	with := func(c metadata.Command) func(*View) { return func(v *View) { *v = applied(t, *v, c) } }
 	setMinISR := func(r metadata.Resource) func(*View) {
 		return with(metadata.SetConfigs{Resource: r, Set: map[string]string{"min.insync.replicas": "2"}})
@@ -177,7 +177,7 @@ func TestAvoidImpairedVisitsOnlyTopicsWhoseInputsChanged(t *testing.T) {
 		"a topic setting":   {setMinISR(metadata.Resource{Type: metadata.ResourceTopic, Name: "t0"}), 1},
 		"a cluster default": {setMinISR(metadata.Resource{Type: metadata.ResourceBroker}), topics},
 		"a broker":          {with(metadata.DrainBroker{ID: 2, Incarnation: uuid.UUID{2}, Draining: true}), topics},
-		"the verdict":       {func(v *View) { v.Impaired = impaired(impair.MetadataUnwritable, 3) }, topics},
+		"the verdict":       {func(v *View) { v.Impaired = impaired(impairment.MetadataUnwritable, 3) }, topics},
 		"the controller":    {func(v *View) { v.Impaired.Controller = 3 }, topics},
 	} {
 		v := settled

@@ -1,8 +1,8 @@
-// Package forming lets a broker with new data join or bootstrap a cluster. Exactly one cluster
+// Package bootstrap lets a broker with new data join or bootstrap a cluster. Exactly one cluster
 // results, in any order of starts and crashes: one broker, the initiator, first asks each founding
 // member for a promise to join this cluster and no other. A member holds one promise at a time, and
 // syncs it to disk before it responds.
-package forming
+package bootstrap
 
 import (
 	"cmp"
@@ -272,7 +272,7 @@ func (f *Bootstrapper) FindCluster(ctx context.Context) (Outcome, error) {
 			return *cmp.Or(out, &Outcome{}), err
 		}
 		reporter.report(f.o, reason)
-		if !tick.Sleep(ctx.Done(), pollInterval) {
+		if !timeutil.Sleep(ctx.Done(), pollInterval) {
 			return Outcome{}, ctx.Err()
 		}
 	}

@@ -1,4 +1,4 @@
-package forming
+package bootstrap
 
 import (
 	"context"
@@ -116,7 +116,7 @@ func (f *Bootstrapper) RequestAdmission(ctx context.Context, done func() bool) e
 				return err
 			}
 		}
-		if !tick.Sleep(ctx.Done(), pollInterval) {
+		if !timeutil.Sleep(ctx.Done(), pollInterval) {
 			return ctx.Err()
 		}
 	}

@@ -1,4 +1,4 @@
-package forming
+package bootstrap
 
 import (
 	"encoding/json"

@@ -224,7 +224,7 @@ func (v *memberTable) queueEvent(e memberEvent) {
 	v.mu.events = slices.DeleteFunc(v.mu.events,
 		func(old memberEvent) bool { return old.member.Name == e.member.Name && e.member.Name != "" })
 	v.mu.events = append(v.mu.events, e)
-	tick.Wake(v.wake)
+	timeutil.Wake(v.wake)
 }
 
 func memberOf(n *memberlist.Node) (Member, error) {

@@ -28,7 +28,7 @@ func (g *Gossip) CanReach(ctx context.Context, broker int32) bool {
 	defer cancel()
 	var reached atomic.Bool
 	var dials sync.WaitGroup
-	for more := true; more; more = tick.Sleep(ctx.Done(), probeTimeout) { // a lost packet is no closed port
+	for more := true; more; more = timeutil.Sleep(ctx.Done(), probeTimeout) { // a lost packet is no closed port
 		dials.Go(func() {
 			if conn, err := vnet.OrOS(g.o.Net).DialContext(ctx, "tcp", addr.(string)); err == nil {
 				_ = conn.Close()

@@ -1,4 +1,4 @@
-// Package impair finds brokers that answer but cannot do their work, and bad links between brokers.
+// Package impairment finds brokers that answer but cannot do their work, and bad links between brokers.
 // It is pure.
 //
 // Each broker's Observer probes the other brokers and times the disk, and its Report travels with
@@ -13,4 +13,4 @@
 //
 // No safety rests on a verdict. Every step is a clean change of leader or ISR, so a wrong verdict
 // costs at most an election and, for a while, one in-sync replica.
-package impair
+package impairment

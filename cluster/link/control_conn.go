@@ -1,4 +1,4 @@
-package link
+package transport
 
 import (
 	"bufio"
@@ -184,7 +184,7 @@ func (l *Transport) KeepConnected(ids []metadata.BrokerID) {
 
 // maintainConn redials a control connection whenever it breaks, until dropped is closed.
 func (l *Transport) maintainConn(c *controlConn, dropped <-chan struct{}) {
-	backoff, failures := tick.Backoff{First: minRedial, Max: maxRedial}, 0
+	backoff, failures := timeutil.Backoff{First: minRedial, Max: maxRedial}, 0
 	for {
 		p, dialing := c.connOrStartDial()
 		if p != nil {
@@ -194,7 +194,7 @@ func (l *Transport) maintainConn(c *controlConn, dropped <-chan struct{}) {
 			case <-dropped:
 				return
 			}
-			if !tick.SleepOrWake(l.stop, dropped, minRedial) {
+			if !timeutil.SleepOrWake(l.stop, dropped, minRedial) {
 				return
 			}
 			continue
@@ -205,7 +205,7 @@ func (l *Transport) maintainConn(c *controlConn, dropped <-chan struct{}) {
 			return
 		}
 		if p, _ := c.currentConn(); p == nil {
-			if !tick.SleepOrWake(l.stop, dropped, backoff.Delay(failures)) {
+			if !timeutil.SleepOrWake(l.stop, dropped, backoff.Delay(failures)) {
 				return
 			}
 			failures++

@@ -1,4 +1,4 @@
-package link
+package transport
 
 import (
 	"errors"
@@ -111,10 +111,10 @@ func (s *socket) isOpen() bool {
 func (l *Transport) watchSocket(c net.Conn, peer Identity) *socket {
 	s := &socket{conn: c, peer: metadata.Member{Broker: peer.Broker, Incarnation: peer.Incarnation}}
 	if s.tcp, _ = c.(*net.TCPConn); s.tcp != nil {
-		_ = s.tcp.SetKeepAliveConfig(vanish.KeepAlive) // where the system lacks an option, its default applies
-		_ = s.control(func(fd uintptr) {               // a closed socket needs no limit
+		_ = s.tcp.SetKeepAliveConfig(deadpeer.KeepAlive) // where the system lacks an option, its default applies
+		_ = s.control(func(fd uintptr) {                 // a closed socket needs no limit
 			if !readSendState(fd).known {
-				vanish.LimitRetransmission(fd) // for systems that report no acknowledgements
+				deadpeer.LimitRetransmission(fd) // for systems that report no acknowledgements
 			}
 		})
 	}
@@ -132,7 +132,7 @@ func (l *Transport) watchedSockets() []*socket {
 
 // watchSockets resets the sockets whose peer is lost, and forgets closed ones, until the link ends.
 func (l *Transport) watchSockets() {
-	for tick.Sleep(l.stop, tick.UntilTick(time.Now(), watchInterval)) {
+	for timeutil.Sleep(l.stop, timeutil.UntilTick(time.Now(), watchInterval)) {
 		for _, s := range l.watchedSockets() {
 			now := time.Now()
 			if state, err := s.state(); err != nil {
@@ -160,6 +160,6 @@ func (l *Transport) Disconnect(old metadata.Member) {
 func (l *Transport) reset(s *socket, cause error) {
 	if s.cause.CompareAndSwap(nil, &cause) {
 		l.o.Logger.Debug("cluster port: connection ended", "broker", s.peer.Broker, "reason", cause)
-		l.spawn(func() { lobby.ResetConn(s.conn) })
+		l.spawn(func() { preauth.ResetConn(s.conn) })
 	}
 }

@@ -1,5 +1,5 @@
 //go:build !linux
 
-package link
+package transport
 
 func readSendState(uintptr) sendState { return sendState{} }

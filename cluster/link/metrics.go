@@ -1,4 +1,4 @@
-package link
+package transport
 
 import "github.com/prometheus/client_golang/prometheus"
 

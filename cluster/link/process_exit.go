@@ -1,4 +1,4 @@
-package link
+package transport
 
 import (
 	"context"
@@ -73,7 +73,7 @@ func (l *Transport) recordBrokenConn(id metadata.BrokerID, incarnation uuid.UUID
 // watches it for a while.
 func (l *Transport) probeForExit(id metadata.BrokerID) {
 	for _, delay := range exitProbeDelays {
-		if !tick.Sleep(l.stop, delay) {
+		if !timeutil.Sleep(l.stop, delay) {
 			return
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), handshakeTimeout)

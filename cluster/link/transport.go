@@ -1,7 +1,7 @@
-// Package link implements the cluster port: one TCP address for RaftStream, for internal requests in KafkaStream's framing, and for joining
+// Package transport implements the cluster port: one TCP address for RaftStream, for internal requests in KafkaStream's framing, and for joining
 // nodes. In a handshake the dialer names the kind of stream and its identity. Except on join streams, both sides check that they
 // belong to the same cluster.
-package link
+package transport
 
 import (
 	"context"
@@ -63,7 +63,7 @@ type Options struct {
 	TLS func() *tls.Config
 	// AllowPlain also accepts brokers without TLS, and dials in plain text those that do not speak it.
 	AllowPlain bool
-	Preauth    *lobby.Limiter        // bounds the incoming handshakes; nil: the link creates its own limiter
+	Preauth    *preauth.Limiter      // bounds the incoming handshakes; nil: the link creates its own limiter
 	Logger     *slog.Logger          // nil: discarded
 	Registry   prometheus.Registerer // nil: metrics are not registered
 }
@@ -101,7 +101,7 @@ func New(o Options) *Transport {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
 	if o.Preauth == nil {
-		o.Preauth = lobby.New(lobby.Options{Logger: o.Logger})
+		o.Preauth = preauth.New(preauth.Options{Logger: o.Logger})
 	}
 	l := &Transport{o: o, stop: make(chan struct{}), metrics: newMetrics()}
 	l.kinds = map[byte]*atomic.Pointer[kindListener]{}
@@ -119,10 +119,10 @@ func New(o Options) *Transport {
 
 // Run accepts and maintains connections until ctx ends. It then closes all except those that it has handed out.
 func (l *Transport) Run(ctx context.Context) error {
-	if err := collect.Register(l.o.Registry, l.metrics.collectors...); err != nil {
+	if err := promutil.Register(l.o.Registry, l.metrics.collectors...); err != nil {
 		return errors.Join(err, l.o.Listener.Close())
 	}
-	defer collect.Unregister(l.o.Registry, l.metrics.collectors...)
+	defer promutil.Unregister(l.o.Registry, l.metrics.collectors...)
 	accepting := make(chan error, 1)
 	l.spawn(func() { accepting <- l.accept(ctx) })
 	l.spawn(l.watchSockets)
@@ -192,7 +192,7 @@ func (l *Transport) unregisterConn(c net.Conn) {
 
 // accept takes connections until the listener is closed.
 func (l *Transport) accept(ctx context.Context) error {
-	backoff, failures := tick.Backoff{First: minAcceptBackoff, Max: maxAcceptBackoff}, 0
+	backoff, failures := timeutil.Backoff{First: minAcceptBackoff, Max: maxAcceptBackoff}, 0
 	for {
 		c, err := l.o.Listener.Accept()
 		switch {
@@ -205,7 +205,7 @@ func (l *Transport) accept(ctx context.Context) error {
 			return err
 		default:
 			l.o.Logger.Warn("cannot accept connections on the cluster port", "err", err)
-			tick.Sleep(l.stop, backoff.Delay(failures))
+			timeutil.Sleep(l.stop, backoff.Delay(failures))
 			failures++
 		}
 	}
@@ -223,9 +223,9 @@ func (l *Transport) isStopped() bool {
 // startHandshake starts the handshake on a connection, once the limit on unauthenticated
 // connections allows it.
 func (l *Transport) startHandshake(ctx context.Context, c net.Conn) {
-	cost := lobby.PlaintextCost
+	cost := preauth.PlaintextCost
 	if l.o.TLS != nil {
-		cost = lobby.TLSCost
+		cost = preauth.TLSCost
 	}
 	slot, err := l.o.Preauth.Acquire(ctx, "cluster", c, cost)
 	if err != nil {
@@ -238,9 +238,9 @@ func (l *Transport) startHandshake(ctx context.Context, c net.Conn) {
 }
 
 // handshakeAndDispatch performs the handshake and passes the stream to the listener of its kind.
-func (l *Transport) handshakeAndDispatch(nc net.Conn, slot *lobby.Slot) {
+func (l *Transport) handshakeAndDispatch(nc net.Conn, slot *preauth.Slot) {
 	defer slot.Release()
-	limited := &lobby.Conn{Conn: nc, Slot: slot}
+	limited := &preauth.Conn{Conn: nc, Slot: slot}
 	c, peer, kind, err := l.acceptHandshake(limited)
 	l.unregisterConn(nc)
 	if err != nil {

@@ -1,4 +1,4 @@
-// Package partition holds the replication state machines of a partition's leader and followers: log end offsets, the high
+// Package replication holds the replication state machines of a partition's leader and followers: log end offsets, the high
 // watermark, the ISR, and truncation by leader epoch (divergence.go). It is pure: it has no log, network or clock.
 //
 // Package replica passes events to a Leader or a Follower and executes the results. Neither is safe
@@ -11,7 +11,7 @@
 // and their starts (log_start.go), and finds the records that only it has (quarantine.go). Follower.decide then
 // picks the action. DecideStrayRetention says what becomes of a log that was set aside. docs/architecture.md has
 // these rules on one screen.
-package partition
+package replication
 
 import (
 	"slices"

@@ -1,4 +1,4 @@
-package partition
+package replication
 
 import "github.com/karstlog/karst/cluster/metadata"
 

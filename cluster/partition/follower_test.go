@@ -1,4 +1,4 @@
-package partition
+package replication
 
 import (
 	"testing"
@@ -169,7 +169,7 @@ func TestFollowerPhaseTransitions(t *testing.T) {
 	f.MarkRestarted()
 	expect("still empty", f.NextAction(empty), SendFetch, Matched)
 
-	a := Action{Kind: Append, Quarantine: QuarantineRange{Range: mark.Range{From: 20, To: 50}}}
+	a := Action{Kind: Append, Quarantine: QuarantineRange{Range: incomplete.Range{From: 20, To: 50}}}
 	expect("with a last copy", f.BeginAction(a), Quarantine, Matched)
 	f.MarkQuarantined(a.Quarantine)
 	expect("with that set aside", f.BeginAction(a), Append, Following)

@@ -1,4 +1,4 @@
-package partition
+package replication
 
 import (
 	"github.com/karstlog/karst/cluster/metadata"
@@ -18,7 +18,7 @@ type LogState struct {
 
 	LocalStart int64 // records below this offset are only in the archive; 0 may stand for Start
 	Archive    ArchivedRange
-	Mark       mark.Mark
+	Mark       incomplete.Mark
 
 	AgreedStart      int64 // see log_start.go
 	RetentionUnknown bool  // the retention in force is not known yet
@@ -44,7 +44,7 @@ type FetchResponse struct {
 	AgreedStart   int64 // wherever LogStart is set
 	MustRebuild   bool  // see LogStartDecision
 	Removals      CompactionRemovals
-	LossPoint     mark.LossPoint // of the leader's log
+	LossPoint     incomplete.LossPoint // of the leader's log
 	// Unverified says, with Diverging, that the leader has not compared its log with another yet.
 	Unverified bool
 	// LeaderHasTail says, with Diverging, that the leader has all the offsets that the follower drops. They
@@ -74,7 +74,7 @@ type Action struct {
 	// Quarantine must be set aside first.
 	Quarantine QuarantineRange
 	// LossPoint is the leader's. The caller stores it in the log before an Append writes anything.
-	LossPoint mark.LossPoint
+	LossPoint incomplete.LossPoint
 	// HighWatermark and LogStart are the leader's. After an Append the caller sets both on the log.
 	// It caps the high watermark at the log's new end, and the log start at the high watermark.
 	HighWatermark, LogStart int64

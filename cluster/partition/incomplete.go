@@ -1,4 +1,4 @@
-package partition
+package replication
 
 import (
 	"slices"
@@ -10,7 +10,7 @@ import (
 // ResolveMark ends the causes of a log that a leader has taken into the ISR, or that is about to
 // lead. It returns the log's next mark, and the losses that must be stored before that mark is. On
 // an idle partition, no fetch response may ever show a follower that it has caught up.
-func (v *View) ResolveMark(self metadata.BrokerID, m mark.Mark, end int64) (mark.Mark, []mark.Loss) {
+func (v *View) ResolveMark(self metadata.BrokerID, m incomplete.Mark, end int64) (incomplete.Mark, []incomplete.Loss) {
 	switch {
 	case v.Leader == metadata.NoBroker || !slices.Contains(v.ISR, self):
 		return m, nil

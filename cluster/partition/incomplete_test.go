@@ -1,4 +1,4 @@
-package partition
+package replication
 
 import (
 	"testing"
@@ -9,18 +9,18 @@ import (
 
 func TestMarkIsClearedOnlyInISRAndLossReportedOnlyBySoleLeader(t *testing.T) {
 	type ids = []metadata.BrokerID
-	older := mark.Mark{Causes: mark.OlderDisk}
+	older := incomplete.Mark{Causes: incomplete.OlderDisk}
 	for name, c := range map[string]struct {
 		view   View
-		next   mark.Mark
+		next   incomplete.Mark
 		losses int
 	}{
 		"no leader":             {View{Leader: metadata.NoBroker, ISR: ids{1}}, older, 0},
 		"outside the ISR":       {View{Leader: 2, ISR: ids{2}, ELR: ids{1}}, older, 0},
-		"follower in the ISR":   {View{Leader: 2, ISR: ids{2, 1}}, mark.Mark{}, 0},
-		"leader beside the ELR": {View{Leader: 1, ISR: ids{1}, ELR: ids{2}}, mark.Mark{}, 0},
+		"follower in the ISR":   {View{Leader: 2, ISR: ids{2, 1}}, incomplete.Mark{}, 0},
+		"leader beside the ELR": {View{Leader: 1, ISR: ids{1}, ELR: ids{2}}, incomplete.Mark{}, 0},
 		"lone leader": {
-			View{Leader: 1, LeaderEpoch: 4, ISR: ids{1}}, mark.Mark{LossPoint: mark.LossPoint{Epoch: 4, Offset: 9}}, 1,
+			View{Leader: 1, LeaderEpoch: 4, ISR: ids{1}}, incomplete.Mark{LossPoint: incomplete.LossPoint{Epoch: 4, Offset: 9}}, 1,
 		},
 	} {
 		if next, losses := c.view.ResolveMark(1, older, 9); next != c.next || len(losses) != c.losses {

@@ -1,4 +1,4 @@
-package partition
+package replication
 
 import (
 	"slices"
@@ -38,7 +38,7 @@ type Leader struct {
 	adoptedStart int64      // the highest agreed start that a follower has shown
 	followers    []follower // all replicas but this one, in the order of View.Replicas
 
-	impaired func() *impair.State // may be nil
+	impaired func() *impairment.State // may be nil
 
 	open     []openProposal // ISR changes proposed in this partition epoch that may still apply
 	inFlight bool           // a proposal awaits its response
@@ -98,7 +98,7 @@ type LeaderOptions struct {
 	// PowerLoss says that this broker has started after a power cut or a failed sync.
 	PowerLoss bool
 	// Impaired returns the controller's latest verdict. With nil, all is well.
-	Impaired func() *impair.State
+	Impaired func() *impairment.State
 }
 
 // NewLeader begins the leadership of o.View.LeaderEpoch.

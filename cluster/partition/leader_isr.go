@@ -1,4 +1,4 @@
-package partition
+package replication
 
 import (
 	"slices"
@@ -96,11 +96,11 @@ func (l *Leader) excludedAsImpaired(id metadata.BrokerID) bool {
 	if l.impaired == nil || l.impaired().AllHealthy() {
 		return false
 	}
-	replica := func(id metadata.BrokerID) impair.Replica {
+	replica := func(id metadata.BrokerID) impairment.Replica {
 		p, _ := l.view.peer(id)
-		return impair.Replica{ID: id, Rack: p.Rack, Leaving: !p.MayJoinISR, Adding: slices.Contains(l.view.Adding, id)}
+		return impairment.Replica{ID: id, Rack: p.Rack, Leaving: !p.MayJoinISR, Adding: slices.Contains(l.view.Adding, id)}
 	}
-	isr := make([]impair.Replica, len(l.view.ISR))
+	isr := make([]impairment.Replica, len(l.view.ISR))
 	for i, member := range l.view.ISR {
 		isr[i] = replica(member)
 	}

@@ -1,4 +1,4 @@
-package partition
+package replication
 
 import (
 	"testing"
@@ -35,8 +35,8 @@ func TestImpairedBrokerJoinsISROnlyIfNeeded(t *testing.T) {
 	self, follower := Member{Broker: 1, Incarnation: [16]byte{1}}, Member{Broker: 2, Incarnation: [16]byte{2}}
 	now := time.Unix(1, 0)
 	for minInsync, needed := range map[int]bool{1: false, 2: true} {
-		decision := impair.State{Brokers: []impair.Broker{{ID: 2, Cause: impair.MetadataUnwritable}}}
-		impaired := func() *impair.State { return &decision }
+		decision := impairment.State{Brokers: []impairment.Broker{{ID: 2, Cause: impairment.MetadataUnwritable}}}
+		impaired := func() *impairment.State { return &decision }
 		l, _ := NewLeader(LeaderOptions{Self: self, Now: now, Impaired: impaired, View: View{
 			Leader: 1, Replicas: []metadata.BrokerID{1, 2}, ISR: []metadata.BrokerID{1}, MinInsync: minInsync,
 			Peers: []Peer{{Member: self, MayJoinISR: true}, {Member: follower, MayJoinISR: true}},
@@ -45,7 +45,7 @@ func TestImpairedBrokerJoinsISROnlyIfNeeded(t *testing.T) {
 		if joins := l.Fetched(x, now).Propose != nil; joins != needed {
 			t.Errorf("min.insync.replicas=%d: joins is %v, want %v", minInsync, joins, needed)
 		}
-		decision = impair.State{}
+		decision = impairment.State{}
 		if !needed && l.Tick(now).Propose == nil {
 			t.Error("it does not join once it may")
 		}

@@ -1,4 +1,4 @@
-package partition
+package replication
 
 import (
 	"github.com/karstlog/karst/cluster/metadata"
@@ -71,7 +71,7 @@ func (l *Leader) AdoptedStart() int64 { return min(l.adoptedStart, l.hw) }
 // startComparison says how the start of a follower's log stands to the leader's.
 type startComparison struct {
 	state   startState
-	missing mark.Range // with leaderMaybeMissingOld, the records that only the follower has
+	missing incomplete.Range // with leaderMaybeMissingOld, the records that only the follower has
 }
 
 type startState uint8
@@ -102,10 +102,10 @@ func (f *Follower) compareStarts(a FetchResponse, log LogState, end endCompariso
 }
 
 // extendQuarantine extends a Keep to the old records that a doubted leader lacks.
-func (f *Follower) extendQuarantine(quarantine QuarantineRange, missing mark.Range, log LogState) QuarantineRange {
-	quarantine.Range = mark.Range{From: missing.From, To: log.End}
-	if quarantine.Loss == (mark.Loss{}) && !f.oftenTrimmed {
-		quarantine.Loss = mark.Loss{Range: missing, Reason: "the leader was missing old records that had not expired yet (this " +
+func (f *Follower) extendQuarantine(quarantine QuarantineRange, missing incomplete.Range, log LogState) QuarantineRange {
+	quarantine.Range = incomplete.Range{From: missing.From, To: log.End}
+	if quarantine.Loss == (incomplete.Loss{}) && !f.oftenTrimmed {
+		quarantine.Loss = incomplete.Loss{Range: missing, Reason: "the leader was missing old records that had not expired yet (this " +
 			"is not a loss if they were deleted on purpose, with DeleteRecords or kctl topic trim)"}
 	}
 	return quarantine
@@ -119,16 +119,16 @@ func OftenTrimmed(im *metadata.Image, topic string, m *metadata.Partition) bool 
 }
 
 // oldRecordsMissingOnLeader returns the follower's records that the leader lacks above its agreed start.
-func (f *Follower) oldRecordsMissingOnLeader(a FetchResponse, log LogState) mark.Range {
-	r := mark.Range{From: max(log.Start, a.AgreedStart), To: min(a.LogStart, log.End)}
+func (f *Follower) oldRecordsMissingOnLeader(a FetchResponse, log LogState) incomplete.Range {
+	r := incomplete.Range{From: max(log.Start, a.AgreedStart), To: min(a.LogStart, log.End)}
 	followed := f.phase == Following || log.LastEpoch == a.Request.Epoch
 	if r.Empty() || followed || log.Archive.Tiered || f.o.StartInspector.SplitsBatch(r.To) {
-		return mark.Range{}
+		return incomplete.Range{}
 	}
 	return r
 }
 
-func (f *Follower) hasExpired(r mark.Range, a FetchResponse) bool {
+func (f *Follower) hasExpired(r incomplete.Range, a FetchResponse) bool {
 	retained, err := f.o.StartInspector.Retains(r.From, r.To, max(a.HighWatermark, a.LeaderEnd))
 	return err == nil && !retained
 }

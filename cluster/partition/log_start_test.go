@@ -1,4 +1,4 @@
-package partition
+package replication
 
 import (
 	"errors"
@@ -102,7 +102,7 @@ func TestFollowerChecksLeaderLogStart(t *testing.T) {
 		c.change(&x)
 		x.a.Request = x.NextFetch(x.log)
 		got := x.HandleResponse(x.a, x.log, nil)
-		kept, reported := got.Quarantine.Range == mark.Range{To: 100}, got.Quarantine.Loss != mark.Loss{}
+		kept, reported := got.Quarantine.Range == incomplete.Range{To: 100}, got.Quarantine.Loss != incomplete.Loss{}
 		if got.Kind != c.want || got.AgreedStart != c.agreed || kept != c.kept || reported != c.reported ||
 			got.Kind == Append && got.LogStart != x.a.LogStart {
 			t.Errorf("%s: %+v", name, got)

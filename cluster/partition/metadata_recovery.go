@@ -1,4 +1,4 @@
-package partition
+package replication
 
 import (
 	"slices"
@@ -57,7 +57,7 @@ type LogSample struct {
 	Epoch                  metadata.LeaderEpoch // of the offset; -1 if that is unknown
 	// Batch has the offsets of the batch that holds the offset, or else of the next one. It is empty
 	// if the disk has neither.
-	Batch     mark.Range
+	Batch     incomplete.Range
 	Producer  int64
 	CRC       uint32
 	Rewritten bool // compaction has changed the batch, so its CRC says nothing
@@ -118,7 +118,7 @@ func (f *Follower) CompareBatches(log LogState, own, leader Sampler) (Action, er
 	end := f.divergedAt(to, a, log)
 	quarantine := a.rangeToQuarantine(end, log, log.End)
 	if !c.conflict {
-		quarantine.Loss = mark.Loss{}
+		quarantine.Loss = incomplete.Loss{}
 	}
 	return f.decide(a, log, end, startComparison{state: startAccepted}, quarantine), c.err
 }

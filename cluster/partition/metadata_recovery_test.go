@@ -1,4 +1,4 @@
-package partition
+package replication
 
 import (
 	"errors"
@@ -22,7 +22,7 @@ func (s logSpec) sample(offset int64) (LogSample, error) {
 		case symbol == '_':
 			x.Start = end
 		case symbol != '.' && end > offset && x.Batch.Empty():
-			x.Batch, x.CRC, x.Rewritten = mark.Range{From: end - 10, To: end}, uint32(symbol), symbol == '?'
+			x.Batch, x.CRC, x.Rewritten = incomplete.Range{From: end - 10, To: end}, uint32(symbol), symbol == '?'
 		}
 	}
 	return x, nil
@@ -57,7 +57,7 @@ func TestFollowerComparesBatchesAfterMetadataRecovery(t *testing.T) {
 		c.log.End, c.log.LastEpoch = 10*int64(len(c.own)), 1
 		a, err := following(afterRecovery).CompareBatches(c.log, c.own.sample, c.leader.sample)
 		if err != nil || a.Kind != c.kind || a.To != c.to || a.Quarantine.To-a.Quarantine.From != c.kept ||
-			(a.Quarantine.Loss != mark.Loss{}) != c.reported {
+			(a.Quarantine.Loss != incomplete.Loss{}) != c.reported {
 			t.Errorf("%s under %s: %+v, %v", c.own, c.leader, a, err)
 		}
 	}
@@ -101,9 +101,9 @@ func TestReplicaWithOldDiskRejoinsAfterMetadataRecovery(t *testing.T) {
 		log := LogState{End: c.end, HighWatermark: c.hw, LastEpoch: 5, Eligible: c.broker == 2}
 		x := Fetch{Member: ingestMember(c.broker), End: c.end, HighWatermark: c.hw}
 		a, effects := l.ValidateFetch(x, f.NextFetch(log), LeaderLog{End: 30 + c.appended, EndOf: endsAt(30)}, now)
-		got, lost := f.HandleResponse(a, log, endsAt(c.end)), mark.Range{}
+		got, lost := f.HandleResponse(a, log, endsAt(c.end)), incomplete.Range{}
 		if c.kind == Truncate {
-			lost = mark.Range{From: 30, To: 50}
+			lost = incomplete.Range{From: 30, To: 50}
 		}
 		if got.Kind != c.kind || got.Quarantine.Range != lost || got.Quarantine.Loss.Range != lost ||
 			(effects.Propose != nil) != (c.kind == Wait) {
@@ -127,7 +127,7 @@ func TestFollowerQuarantinesRecordsLostInSecondRecovery(t *testing.T) {
 		}
 		return EpochEnd{Epoch: first, End: 30}
 	}
-	for epoch, lost := range map[metadata.LeaderEpoch]mark.Range{
+	for epoch, lost := range map[metadata.LeaderEpoch]incomplete.Range{
 		metadata.RecoveryEpochJump(day+10*time.Second, 0): {From: 20, To: 30},
 
 		first + 3: {}, // ordinary elections

@@ -1,18 +1,18 @@
-package partition
+package replication
 
 import "github.com/karstlog/karst/storage/mark"
 
 // No follower deletes committed records that its leader lacks. Its own high watermark shows most of
 // them, but it trails the leader's, and after a kill it is seconds old. So the leader's side counts
-// too: a mark.LossPoint that is new to the follower, a recovery, or a log end that is not verified.
+// too: a incomplete.LossPoint that is new to the follower, a recovery, or a log end that is not verified.
 
 // QuarantineRange names the end of a follower's log that must be copied aside before its Action. The zero Keep
 // names nothing.
 type QuarantineRange struct {
-	mark.Range
+	incomplete.Range
 	// Loss is reported to the operator, who frees the copy. If it is zero, nothing suggests that the
 	// records were committed, and the copy may expire.
-	Loss mark.Loss
+	Loss incomplete.Loss
 }
 
 // rangeToQuarantine returns what following would take from the log although the leader lacks it. The
@@ -66,20 +66,20 @@ func (a FetchResponse) rangeToQuarantine(end endComparison, log LogState, recove
 	// A log with later epochs has been in step with a leader since that break.
 	affected := isNewLoss && int32(log.LastEpoch) <= a.LossPoint.Epoch
 	// Below its start, the leader has deleted the records, unless it never had them.
-	missing := mark.Range{From: max(first, end.divergesAt, a.leaderStart()), To: log.End}
+	missing := incomplete.Range{From: max(first, end.divergesAt, a.leaderStart()), To: log.End}
 	if affected && a.LossPoint.Offset < a.leaderStart() && end.state != endMatches {
 		missing.From = min(missing.From, max(first, a.LossPoint.Offset))
 	}
 	if holes := a.LossPoint.Holes; isNewLoss && holes != known.Holes {
 		affected = true
-		missing = missing.Span(mark.Range{From: max(first, holes.From), To: min(log.End, holes.To)})
+		missing = missing.Span(incomplete.Range{From: max(first, holes.From), To: min(log.End, holes.To)})
 	}
 	quarantine := QuarantineRange{From: missing.From, To: log.End}
 	committed := missing.From < log.HighWatermark
 	switch {
 	case missing.Empty():
 	case committed || affected || missing.From < recoveredAt:
-		quarantine.Loss = mark.Loss{
+		quarantine.Loss = incomplete.Loss{
 			Range: missing, Certain: committed, Reason: "the leader was missing records that a follower had",
 		}
 		return quarantine

@@ -1,4 +1,4 @@
-package partition
+package replication
 
 import (
 	"testing"
@@ -17,9 +17,9 @@ func TestFollowerQuarantinesRecordsMissingOnLeader(t *testing.T) {
 		}
 		return EpochEnd{2, 50}
 	}
-	known, shorter := mark.LossPoint{Epoch: 1}, mark.LossPoint{Epoch: 3, Offset: 40}
-	holes := func(from, to int64) mark.LossPoint {
-		return mark.LossPoint{Epoch: 3, Offset: 50, Holes: mark.Range{From: from, To: to}}
+	known, shorter := incomplete.LossPoint{Epoch: 1}, incomplete.LossPoint{Epoch: 3, Offset: 40}
+	holes := func(from, to int64) incomplete.LossPoint {
+		return incomplete.LossPoint{Epoch: 3, Offset: 50, Holes: incomplete.Range{From: from, To: to}}
 	}
 	for name, c := range map[string]struct {
 		a                 FetchResponse
@@ -41,14 +41,14 @@ func TestFollowerQuarantinesRecordsMissingOnLeader(t *testing.T) {
 		"a hole":                   {FetchResponse{LossPoint: holes(22, 24)}, 22, true, true},
 		"a hole beyond its end":    {FetchResponse{LossPoint: holes(60, 70)}, none, false, false},
 	} {
-		log := LogState{Start: 10, End: 50, HighWatermark: 30, LastEpoch: 2, Mark: mark.Mark{LossPoint: known}}
+		log := LogState{Start: 10, End: 50, HighWatermark: 30, LastEpoch: 2, Mark: incomplete.Mark{LossPoint: known}}
 		f := following(9)
 		c.a.Request = f.NextFetch(log)
-		got, want := f.HandleResponse(c.a, log, endOf).Quarantine, mark.Range{From: c.from, To: 50}
+		got, want := f.HandleResponse(c.a, log, endOf).Quarantine, incomplete.Range{From: c.from, To: 50}
 		if c.from == none {
-			want = mark.Range{}
+			want = incomplete.Range{}
 		}
-		if got.Range != want || (got.Loss != mark.Loss{}) != c.reported || got.Loss.Certain != c.certain {
+		if got.Range != want || (got.Loss != incomplete.Loss{}) != c.reported || got.Loss.Certain != c.certain {
 			t.Errorf("%s: keeps %+v", name, got)
 		}
 	}
@@ -56,7 +56,7 @@ func TestFollowerQuarantinesRecordsMissingOnLeader(t *testing.T) {
 
 func TestFollowerQuarantinesNothingForEarlierLossPoint(t *testing.T) {
 	f, log := following(9), LogState{End: 50, HighWatermark: 30, LastEpoch: 4}
-	a := FetchResponse{Request: f.NextFetch(log), Diverging: &EpochEnd{4, 40}, LossPoint: mark.LossPoint{Epoch: 3, Offset: 20}}
+	a := FetchResponse{Request: f.NextFetch(log), Diverging: &EpochEnd{4, 40}, LossPoint: incomplete.LossPoint{Epoch: 3, Offset: 20}}
 	if got := f.HandleResponse(a, log, func(metadata.LeaderEpoch) EpochEnd { return EpochEnd{4, 50} }); !got.Quarantine.Empty() {
 		t.Errorf("%+v", got)
 	}

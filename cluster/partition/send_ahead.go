@@ -1,4 +1,4 @@
-package partition
+package replication
 
 // A leader does not wait for a follower's acknowledgement before it sends more records. The records
 // that it sends from one fetch offset on form a run, in which each response continues the one

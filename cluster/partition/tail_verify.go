@@ -1,4 +1,4 @@
-package partition
+package replication
 
 // TailState records whether the end of a replica's log has been compared with another replica's since
 // the broker started. Recovery cannot detect a file that was truncated exactly between two batches;

@@ -1,4 +1,4 @@
-package planner
+package placement
 
 import (
 	"testing"
@@ -7,18 +7,18 @@ import (
 )
 
 func TestBrokerHasRoomUntilItsFirstDiskIsFull(t *testing.T) {
-	disk := func(device string, total, used int64) private.LogDir {
-		return private.LogDir{Device: device, Total: total, Usable: total - used}
+	disk := func(device string, total, used int64) kctlmsg.LogDir {
+		return kctlmsg.LogDir{Device: device, Total: total, Usable: total - used}
 	}
 	for name, c := range map[string]struct {
-		dirs []private.LogDir
+		dirs []kctlmsg.LogDir
 		want int64 // until 85 %
 	}{
-		"one disk, twice":          {[]private.LogDir{disk("a", 1000, 500), disk("a", 1000, 500)}, 350},
-		"two like disks":           {[]private.LogDir{disk("a", 1000, 500), disk("b", 1000, 500)}, 700},
-		"a full and an empty disk": {[]private.LogDir{disk("a", 1000, 970), disk("b", 1000, 50)}, -240},
-		"a small disk fills first": {[]private.LogDir{disk("a", 10_000, 5000), disk("b", 100, 0)}, 170},
-		"a small disk is full":     {[]private.LogDir{disk("a", 10_000, 8400), disk("b", 100, 90)}, -10},
+		"one disk, twice":          {[]kctlmsg.LogDir{disk("a", 1000, 500), disk("a", 1000, 500)}, 350},
+		"two like disks":           {[]kctlmsg.LogDir{disk("a", 1000, 500), disk("b", 1000, 500)}, 700},
+		"a full and an empty disk": {[]kctlmsg.LogDir{disk("a", 1000, 970), disk("b", 1000, 50)}, -240},
+		"a small disk fills first": {[]kctlmsg.LogDir{disk("a", 10_000, 5000), disk("b", 100, 0)}, 170},
+		"a small disk is full":     {[]kctlmsg.LogDir{disk("a", 10_000, 8400), disk("b", 100, 90)}, -10},
 	} {
 		b := Broker{ID: 1, Role: RoleOpen}
 		b.Capacity, b.Used = EffectiveDiskUsage(c.dirs)

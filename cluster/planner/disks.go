@@ -1,4 +1,4 @@
-package planner
+package placement
 
 import (
 	"cmp"
@@ -16,7 +16,7 @@ type Log struct {
 }
 
 type loadedDisk struct {
-	private.Disk
+	kctlmsg.Disk
 	openDir  string // a directory that takes logs; empty for none
 	logBytes int64  // their bytes
 }
@@ -27,10 +27,10 @@ func (d *loadedDisk) fraction(bytes int64) float64 { return float64(bytes) / flo
 // new directory. Cordoned directories get none, and no disk is filled beyond the ceiling.
 //
 // Evenness goes by the logs and not by the used space, which counts a moved log twice for a while.
-func SpreadOverDisks(dirs []private.LogDir, cordoned []string, logs []Log) (moved []Log) {
+func SpreadOverDisks(dirs []kctlmsg.LogDir, cordoned []string, logs []Log) (moved []Log) {
 	var disks []*loadedDisk
 	diskOf := map[string]*loadedDisk{}
-	for _, disk := range private.Disks(dirs) {
+	for _, disk := range kctlmsg.Disks(dirs) {
 		d := &loadedDisk{Disk: disk}
 		disks = append(disks, d)
 		for _, path := range d.Paths {
@@ -75,19 +75,19 @@ func (d *loadedDisk) shouldTake(from *loadedDisk, bytes int64) bool {
 // a full one. Each disk is scaled to what the whole broker would be if all its directories were
 // like that one, and the worst one stands for the broker: the fullest if any is above the ceiling,
 // else the one with the least room.
-func EffectiveDiskUsage(dirs []private.LogDir) (capacity, used int64) {
-	disks, all := private.Disks(dirs), 0
+func EffectiveDiskUsage(dirs []kctlmsg.LogDir) (capacity, used int64) {
+	disks, all := kctlmsg.Disks(dirs), 0
 	if len(disks) == 0 {
 		return 0, 0
 	}
 	for _, d := range disks {
 		all += len(d.Paths)
 	}
-	scaled := func(d private.Disk, bytes int64) int64 { return bytes * int64(all) / int64(len(d.Paths)) }
-	room := func(d private.Disk) float64 { return (usageCeiling - d.Used()) * float64(scaled(d, d.Total)) }
-	worst := slices.MaxFunc(disks, func(a, b private.Disk) int { return cmp.Compare(a.Used(), b.Used()) })
+	scaled := func(d kctlmsg.Disk, bytes int64) int64 { return bytes * int64(all) / int64(len(d.Paths)) }
+	room := func(d kctlmsg.Disk) float64 { return (usageCeiling - d.Used()) * float64(scaled(d, d.Total)) }
+	worst := slices.MaxFunc(disks, func(a, b kctlmsg.Disk) int { return cmp.Compare(a.Used(), b.Used()) })
 	if worst.Used() <= usageCeiling {
-		worst = slices.MinFunc(disks, func(a, b private.Disk) int { return cmp.Compare(room(a), room(b)) })
+		worst = slices.MinFunc(disks, func(a, b kctlmsg.Disk) int { return cmp.Compare(room(a), room(b)) })
 	}
 	return scaled(worst, worst.Total), scaled(worst, worst.Total-worst.Usable)
 }

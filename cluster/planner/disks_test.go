@@ -1,4 +1,4 @@
-package planner
+package placement
 
 import (
 	"slices"
@@ -9,22 +9,22 @@ import (
 
 func TestLogsAreSpreadOverDisks(t *testing.T) {
 	for name, c := range map[string]struct {
-		second   private.LogDir
+		second   kctlmsg.LogDir
 		cordoned []string
 		logs     int
 		moves    int
 	}{
-		"empty":              {private.LogDir{Total: 100, Usable: 99}, nil, 8, 4},
-		"small":              {private.LogDir{Total: 20, Usable: 20}, nil, 8, 1},
-		"nearly full":        {private.LogDir{Total: 100, Usable: 25}, nil, 8, 0},
-		"cordoned":           {private.LogDir{Total: 100, Usable: 99}, []string{"/b"}, 8, 0},
-		"offline":            {private.LogDir{Total: 100, Usable: 99, Error: "EIO"}, nil, 8, 0},
-		"one log, same size": {private.LogDir{Total: 100, Usable: 99}, nil, 1, 0},
-		"one log, larger":    {private.LogDir{Total: 400, Usable: 399}, nil, 1, 1},
+		"empty":              {kctlmsg.LogDir{Total: 100, Usable: 99}, nil, 8, 4},
+		"small":              {kctlmsg.LogDir{Total: 20, Usable: 20}, nil, 8, 1},
+		"nearly full":        {kctlmsg.LogDir{Total: 100, Usable: 25}, nil, 8, 0},
+		"cordoned":           {kctlmsg.LogDir{Total: 100, Usable: 99}, []string{"/b"}, 8, 0},
+		"offline":            {kctlmsg.LogDir{Total: 100, Usable: 99, Error: "EIO"}, nil, 8, 0},
+		"one log, same size": {kctlmsg.LogDir{Total: 100, Usable: 99}, nil, 1, 0},
+		"one log, larger":    {kctlmsg.LogDir{Total: 400, Usable: 399}, nil, 1, 1},
 	} {
 		c.second.Path = "/b"
 		logs := slices.Repeat([]Log{{Dir: "/a", Bytes: 96 / int64(c.logs)}}, c.logs)
-		moved := SpreadOverDisks([]private.LogDir{{Path: "/a", Total: 100, Usable: 4}, c.second}, c.cordoned, logs)
+		moved := SpreadOverDisks([]kctlmsg.LogDir{{Path: "/a", Total: 100, Usable: 4}, c.second}, c.cordoned, logs)
 		if len(moved) != c.moves || slices.ContainsFunc(moved, func(l Log) bool { return l.Dir != "/b" }) {
 			t.Errorf("%s: want %d moves, got %v", name, c.moves, moved)
 		}

@@ -1,4 +1,4 @@
-// Package planner decides where replicas go. It is the only planner of moves: kctl, the console,
+// Package placement decides where replicas go. It is the only planner of moves: kctl, the console,
 // decommissions and karst.balance=auto all call NewPlan.
 //
 // Its rules, the most important first:
@@ -12,7 +12,7 @@
 // that the plan moves already can go elsewhere at no cost, and such steps are tried first. Rule 4
 // begins at a larger difference than it ends at, so a second plan moves nothing although the logs
 // have grown meanwhile. The same input always gives the same plan.
-package planner
+package placement
 
 import (
 	"fmt"
@@ -93,9 +93,9 @@ type Reassignment struct {
 
 // A plan's summary uses the types that brokers send to kctl.
 type (
-	Summary       = private.RebalancePlan
-	BrokerSummary = private.BrokerPlan
-	Load          = private.BrokerLoad
+	Summary       = kctlmsg.RebalancePlan
+	BrokerSummary = kctlmsg.BrokerPlan
+	Load          = kctlmsg.BrokerLoad
 )
 
 // Plan is the result of NewPlan.

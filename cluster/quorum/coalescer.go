@@ -90,7 +90,7 @@ func (q *coalescer) delayEmpty(to raft.ServerID, r *raft.AppendEntriesRequest) (
 	newEntry, began := q.mu.newEntry, time.Now()
 	q.mu.Unlock()
 	if q.last() <= r.PrevLogEntry { // the log may have moved before the wait was set up
-		tick.SleepOrWake(q.closed, newEntry, maxCoalesceDelay)
+		timeutil.SleepOrWake(q.closed, newEntry, maxCoalesceDelay)
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -109,9 +109,9 @@ func (q *coalescer) alignHeartbeat(to raft.ServerID) {
 	last := q.followerLocked(to).lastHeartbeat
 	q.mu.Unlock()
 	now := time.Now()
-	left := heartbeatInterval - tick.SinceTick(now, heartbeatInterval)
+	left := heartbeatInterval - timeutil.SinceTick(now, heartbeatInterval)
 	if now.Sub(last) <= heartbeatInterval+heartbeatInterval/20-left {
-		tick.Sleep(q.closed, left)
+		timeutil.Sleep(q.closed, left)
 	}
 }
 

@@ -15,7 +15,7 @@ const fileCheckInterval = 4 * time.Second
 // watchFiles stops this node if somebody removes or replaces its files. Writes to the open log
 // would still succeed, so it would go on to vote and to acknowledge entries that no start finds.
 func (q *Quorum) watchFiles(stop <-chan struct{}) {
-	for q.o.Dir != "" && tick.Sleep(stop, tick.UntilTick(time.Now(), fileCheckInterval)) {
+	for q.o.Dir != "" && timeutil.Sleep(stop, timeutil.UntilTick(time.Now(), fileCheckInterval)) {
 		name := q.replacedFile()
 		if name == "" && q.journal.fileReplaced() {
 			name = journalName // Close can still move its entries from memory to the database

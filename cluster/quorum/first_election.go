@@ -73,7 +73,7 @@ func (e *firstElection) mayCountPreVote(from raft.ServerID, responded, granted b
 	if !granted {
 		return false
 	}
-	if left > 0 && tick.SleepOrWake(closed, e.over, min(left, round)) {
+	if left > 0 && timeutil.SleepOrWake(closed, e.over, min(left, round)) {
 		left = e.record(from, responded, granted, voters, time.Now())
 	}
 	if left <= 0 {

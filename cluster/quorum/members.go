@@ -75,7 +75,7 @@ func (q *Quorum) AddVoter(ctx context.Context, server string, prevIndex uint64) 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	nudge.Go(func() {
-		if tick.Sleep(ctx.Done(), time.Second) {
+		if timeutil.Sleep(ctx.Done(), time.Second) {
 			_ = q.Barrier(ctx) // the promotion itself reports any failure
 		}
 	})
@@ -290,7 +290,7 @@ func (q *Quorum) watchDeadBrokers(stop <-chan struct{}) {
 			}
 			term := node.CurrentTerm()
 			delay, votes := q.campaignDelay(node, id)
-			if votes && tick.Sleep(stop, delay) && node.CurrentTerm() == term && node.State() == raft.Follower {
+			if votes && timeutil.Sleep(stop, delay) && node.CurrentTerm() == term && node.State() == raft.Follower {
 				acted = term
 				q.o.Logger.Debug("leader of the metadata log is gone", "broker", id, "epoch", term)
 				q.campaignNow(node)
@@ -325,7 +325,7 @@ func (q *Quorum) campaignNow(node *raft.Raft) {
 // watchMembership stops this node if it was removed but never saw the removal commit. A leader stops replicating to a server that
 // it removes.
 func (q *Quorum) watchMembership(stop <-chan struct{}) {
-	for tick.Sleep(stop, removedAfter/3) {
+	for timeutil.Sleep(stop, removedAfter/3) {
 		node := q.node.Load()
 		if node == nil {
 			continue

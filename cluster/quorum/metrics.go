@@ -100,7 +100,7 @@ func (m *metrics) register(r prometheus.Registerer, q *Quorum) error {
 		gauge("file_free_list_bytes", "Memory used by the free-page list of the metadata log file.",
 			func() float64 { return float64(m.bolt().FreelistInuse) })
 	}
-	return collect.Register(r, m.collectors...)
+	return promutil.Register(r, m.collectors...)
 }
 
 func (q *Quorum) applyLag() float64 {

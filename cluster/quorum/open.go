@@ -130,7 +130,7 @@ func (q *Quorum) newMachine(snap restoredSnapshot) error {
 	}
 	m.applied, m.snapshot, m.self = q.onApplied, q.newestMembers, q.serverID
 	m.removed = q.stopIfRemoved
-	m.stuck = func() { tick.Wake(q.restart) }
+	m.stuck = func() { timeutil.Wake(q.restart) }
 	var b [8]byte
 	if _, err := io.ReadFull(q.o.Random, b[:]); err != nil {
 		return err

@@ -248,7 +248,7 @@ func (q *Quorum) forwardToLeader(ctx context.Context, leader metadata.BrokerID, 
 	switch resp.Outcome {
 	case OutcomeApplied:
 		if resp.Index <= before.Index {
-			tick.Sleep(ctx.Done(), staleLeaderGrace) // a guard that has entries to compare also tells the leader
+			timeutil.Sleep(ctx.Done(), staleLeaderGrace) // a guard that has entries to compare also tells the leader
 			q.fail(errMissingEntry(before))
 			break
 		}

@@ -70,7 +70,7 @@ func (q *queue) add(p *proposal) error {
 	}
 	q.mu.commands += p.commandCount()
 	q.mu.list = append(q.mu.list, p)
-	tick.Wake(q.wake)
+	timeutil.Wake(q.wake)
 	return nil
 }
 

@@ -367,7 +367,7 @@ func (q *Quorum) Close() error {
 		if q.log != nil {
 			q.closeErr = q.log.close()
 		}
-		collect.Unregister(q.o.Registry, q.metrics.collectors...)
+		promutil.Unregister(q.o.Registry, q.metrics.collectors...)
 	})
 	return q.closeErr
 }

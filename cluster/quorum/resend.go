@@ -16,7 +16,7 @@ import (
 // which Raft sends several times a second regardless, and then sends it again. To the follower that
 // is a delayed or repeated message, which Raft allows for.
 
-var resendBackoff = tick.Backoff{First: 10 * time.Millisecond, Max: 500 * time.Millisecond}
+var resendBackoff = timeutil.Backoff{First: 10 * time.Millisecond, Max: 500 * time.Millisecond}
 
 // deliver sends a request until the follower has judged it by its log, or is no longer this
 // server's follower. A heartbeat is sent once.
@@ -51,7 +51,7 @@ func (t *transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, q *
 // awaitFollower pauses, and then waits until a follower answers heartbeats. It returns false once
 // this server does not replicate to it in that term.
 func (t *transport) awaitFollower(id raft.ServerID, term uint64, delay time.Duration) bool {
-	for ; tick.Sleep(t.coalescer.closed, delay) && t.leads(id, term); delay = pollInterval {
+	for ; timeutil.Sleep(t.coalescer.closed, delay) && t.leads(id, term); delay = pollInterval {
 		if t.coalescer.respondsToHeartbeats(id) {
 			return true
 		}

@@ -70,7 +70,7 @@ func (g *rollbackDetector) intercept(rpc raft.RPC, done <-chan struct{}) bool {
 	}
 	rpc.Respond(resp.Response, resp.Error)
 	if errors.As(resp.Error, new(*RollbackError)) {
-		tick.Sleep(done, rejectionFlushDelay)
+		timeutil.Sleep(done, rejectionFlushDelay)
 		g.q.fail(resp.Error)
 		<-done
 	}

@@ -42,7 +42,7 @@ func (s *Subscription) add(im *metadata.Image, d metadata.Delta) {
 	s.mu.pending.Add(d)
 	s.mu.some = true
 	s.mu.Unlock()
-	tick.Wake(s.wake)
+	timeutil.Wake(s.wake)
 }
 
 // Next waits for a change and returns the newest image with all that changed since the last Next, or ctx's error.

@@ -50,7 +50,7 @@ func (t *trimmer) add(logs []*raft.Log) {
 		t.bytes.Add(int64(max(len(l.Data), minCommandBytes*commandsIn(l))))
 	}
 	if t.snapshotDue() && !waits {
-		tick.Wake(t.due)
+		timeutil.Wake(t.due)
 	}
 }
 

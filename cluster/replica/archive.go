@@ -13,7 +13,7 @@ import (
 //
 // This file also checks each newly elected leader against the pointer. A leader that lacks archived
 // records would give their offsets to new records, so it serves no requests until it has caught up.
-// Package partition decides what such a log must do, and archive_catchup.go does it.
+// Package replication decides what such a log must do, and archive_catchup.go does it.
 
 // ArchivePointer returns the archive pointer that the replica has applied, or the zero Pointer if the
 // partition has no archive.
@@ -28,14 +28,14 @@ func partitionID(topic uuid.UUID, index int32) metadata.PartitionID {
 	return metadata.PartitionID{Topic: topic, Partition: index}
 }
 
-// archivedRange returns the archive pointer in the form that package partition takes. The result is
+// archivedRange returns the archive pointer in the form that package replication takes. The result is
 // zero if there is no pointer, or if the topic is neither tiered nor backed up.
-func (p *Partition) archivedRange() partition.ArchivedRange {
+func (p *Partition) archivedRange() replication.ArchivedRange {
 	pointer := p.pointer.Load()
 	if pointer == nil || !p.Settings().usesObjectStore() {
-		return partition.ArchivedRange{}
+		return replication.ArchivedRange{}
 	}
-	return partition.ArchivedRange{
+	return replication.ArchivedRange{
 		Start: pointer.Start, End: pointer.End, LastEpoch: pointer.LastEpoch, Tiered: p.Settings().Topic.Archive.Tiered,
 	}
 }
@@ -115,7 +115,7 @@ func (s *Set) configureLog(p *Partition, im *metadata.Image, c *metadata.Ingest)
 }
 
 // hasArchivedRecords reports whether the log has all archived records, or is allowed to differ from
-// its backup (partition.ArchivedRange.SupersededBy). The replica may then lead. If atRest is set, an idle
+// its backup (replication.ArchivedRange.SupersededBy). The replica may then lead. If atRest is set, an idle
 // log is not loaded for the check.
 func (p *Partition) hasArchivedRecords(atRest bool) bool {
 	a, log := p.archivedRange(), p.logState()

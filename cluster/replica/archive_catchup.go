@@ -112,7 +112,7 @@ func (q *catchUpQueue) add(c *archiveCatchUp) {
 	q.mu.Lock()
 	q.mu.waiting = append(q.mu.waiting, c)
 	q.mu.Unlock()
-	tick.Wake(q.more)
+	timeutil.Wake(q.more)
 }
 
 // take waits for the next job. It returns nil once ctx has ended.
@@ -123,7 +123,7 @@ func (q *catchUpQueue) take(ctx context.Context) *archiveCatchUp {
 			c := q.mu.waiting[0]
 			q.mu.waiting[0], q.mu.waiting = nil, q.mu.waiting[1:]
 			q.mu.Unlock()
-			tick.Wake(q.more) // for the next worker
+			timeutil.Wake(q.more) // for the next worker
 			return c
 		}
 		q.mu.Unlock()
@@ -156,13 +156,13 @@ func (s *Set) restartFollower(ctx context.Context, c *archiveCatchUp) {
 		s.env.confirmer.log.warn("follower cannot reset its log to the last offset in the object store", "store",
 			"topic", p.Topic(), "partition", p.index, "err", err)
 	}
-	d.runEvent((*partition.Follower).MarkRestarted)
+	d.runEvent((*replication.Follower).MarkRestarted)
 	if err != nil && c.onlyInArchive {
 		d.f.backOff(d)
 		return
 	}
 	d.f.refetch(d)
-	tick.Wake(d.f.wake)
+	timeutil.Wake(d.f.wake)
 }
 
 func (c *archiveCatchUp) skipToArchive(ctx context.Context) error {
@@ -223,7 +223,7 @@ func (s *Set) repairLeader(ctx context.Context, c *archiveCatchUp) {
 		c.failure.Store(&err)
 		s.env.confirmer.log.warn("leader cannot download its missing records from the object store yet", "store",
 			"topic", p.Topic(), "partition", p.index, "err", err)
-		delay := tick.Backoff{First: minCatchUpBackoff, Max: maxCatchUpBackoff, Jitter: true}.Delay(c.failures)
+		delay := timeutil.Backoff{First: minCatchUpBackoff, Max: maxCatchUpBackoff, Jitter: true}.Delay(c.failures)
 		c.failures++
 		time.AfterFunc(delay, func() { s.env.catchUps.add(c) })
 	}
@@ -263,10 +263,10 @@ func (c *archiveCatchUp) repairLeaderLog(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		a := archived.RepairAction(partition.RepairInput{
+		a := archived.RepairAction(replication.RepairInput{
 			Log: p.logState(), EndOf: p.endOf, Epochs: epochEnds(state.Epochs, pointer.End), Compacted: c.compacted(),
 		})
-		if a.Kind == partition.RestartAtArchive {
+		if a.Kind == replication.RestartAtArchive {
 			return c.restartAtArchiveEnd(pointer, state, a.LogStart)
 		}
 		if a.To < p.log.HighWatermark() { // truncate committed records only if the store can be read
@@ -293,8 +293,8 @@ func (c *archiveCatchUp) compacted() bool {
 
 // truncateToShared truncates the log to the records that it shares with the archive. The parameter
 // end is the archive's end offset.
-func (c *archiveCatchUp) truncateToShared(log *commitlog.Log, a partition.Action, end int64) error {
-	if a.Kind == partition.Truncate {
+func (c *archiveCatchUp) truncateToShared(log *commitlog.Log, a replication.Action, end int64) error {
+	if a.Kind == replication.Truncate {
 		return log.TruncateTo(int32(c.epoch), a.To)
 	}
 	compacted := c.compacted()
@@ -341,16 +341,18 @@ func (c *archiveCatchUp) downloadArchive(ctx context.Context, pointer metadata.A
 		if err := errors.Join(log.Sync(), p.raiseLogStart(max(c.start, pointer.Start))); err != nil {
 			return err
 		}
-		return log.ChangeMark(func(m mark.Mark) mark.Mark { return m.AfterRefill(mark.Range{From: c.from, To: pointer.End}) })
+		return log.ChangeMark(func(m incomplete.Mark) incomplete.Mark {
+			return m.AfterRefill(incomplete.Range{From: c.from, To: pointer.End})
+		})
 	})
 }
 
 // epochEnds converts the start offsets of leader epochs to their end offsets. The last epoch ends
 // at end.
-func epochEnds(starts []files.EpochStart, end int64) []partition.EpochEnd {
-	ends := make([]partition.EpochEnd, len(starts))
+func epochEnds(starts []files.EpochStart, end int64) []replication.EpochEnd {
+	ends := make([]replication.EpochEnd, len(starts))
 	for i, e := range starts {
-		ends[i] = (partition.EpochEnd{Epoch: metadata.LeaderEpoch(e.Epoch), End: end})
+		ends[i] = (replication.EpochEnd{Epoch: metadata.LeaderEpoch(e.Epoch), End: end})
 		if i > 0 {
 			ends[i-1].End = e.Start
 		}

@@ -172,7 +172,7 @@ func (p *Partition) Offline() bool { return p.role.Load().err != nil && !p.IsRem
 
 // OnCorruption tells the set that a log was found to be damaged. It is called by
 // storage.DirsOptions.OnCorruption.
-func (s *Set) OnCorruption(*commitlog.Log, commitlog.Corruption) { tick.Wake(s.failureWake) }
+func (s *Set) OnCorruption(*commitlog.Log, commitlog.Corruption) { timeutil.Wake(s.failureWake) }
 
 // rebuildCorruptLog sets a damaged log aside and begins a new one, which the leader fills.
 func (s *Set) rebuildCorruptLog(ctx context.Context, p *Partition) error {
@@ -185,8 +185,8 @@ func (s *Set) rebuildCorruptLog(ctx context.Context, p *Partition) error {
 	epochErr, what := p.epochAheadError(), "replica is corrupt"
 	if epochErr != nil && epochErr.Corruption == nil {
 		what = "replica has a newer leader epoch than the cluster metadata"
-		lost := mark.Loss{
-			From: mark.UnknownOffset, To: p.log.End(),
+		lost := incomplete.Loss{
+			From: incomplete.UnknownOffset, To: p.log.End(),
 			Reason: "a replica had records from leader epochs that the metadata has forgotten",
 		}
 		if err := s.reportLoss(p, lost, ""); err != nil {
@@ -232,6 +232,6 @@ func (s *Set) onPartitionFailed(_ *Partition, err error) {
 	var gone *metadata.UnknownTopicIDError
 	var moved *RemovedError
 	if !errors.As(err, &gone) && !errors.As(err, &moved) {
-		tick.Wake(s.failureWake)
+		timeutil.Wake(s.failureWake)
 	}
 }

@@ -18,7 +18,7 @@ import (
 )
 
 // A follower whose log is from before a recovery of the metadata compares it with the leader's; see
-// partition.Follower.CompareBatches. A fetch would count towards the ISR, so the partition is left out of
+// replication.Follower.CompareBatches. A fetch would count towards the ISR, so the partition is left out of
 // requests until then. The comparison has its own goroutines, because it waits for two disks.
 
 const batchCompareWorkers = 4 // of one session
@@ -35,14 +35,14 @@ type SampleRequest struct {
 }
 
 // Sample answers a follower's request. It reads the disk.
-func (s *Set) Sample(q SampleRequest) (partition.LogSample, error) {
+func (s *Set) Sample(q SampleRequest) (replication.LogSample, error) {
 	p, err := s.ByID(q.TopicID, q.Partition)
 	if err != nil {
-		return partition.LogSample{}, err
+		return replication.LogSample{}, err
 	}
 	r := p.role.Load()
 	if err := errors.Join(r.checkLeader(), r.checkEpoch(q.Epoch)); err != nil {
-		return partition.LogSample{}, err
+		return replication.LogSample{}, err
 	}
 	sample, err := SampleLog(p.log, q.Offset)
 	switch now := p.role.Load(); {
@@ -55,14 +55,14 @@ func (s *Set) Sample(q SampleRequest) (partition.LogSample, error) {
 }
 
 // SampleLog describes a log at an offset.
-func SampleLog(log *commitlog.Log, offset int64) (partition.LogSample, error) {
+func SampleLog(log *commitlog.Log, offset int64) (replication.LogSample, error) {
 	end := log.End()
 	h, err := commitlog.FirstBatchHeader(log, offset, end)
-	s := partition.LogSample{
+	s := replication.LogSample{
 		Start: log.Start(), LocalStart: log.LocalStart(), End: end, Epoch: metadata.LeaderEpoch(log.EpochAt(offset)),
 	}
 	if h != nil {
-		s.Batch = mark.Range{From: h.BaseOffset(), To: h.NextOffset()}
+		s.Batch = incomplete.Range{From: h.BaseOffset(), To: h.NextOffset()}
 		s.Producer, s.CRC, s.Rewritten = h.ProducerID(), h.CRC(), commitlog.RewrittenByCompaction(h)
 	}
 	return s, err
@@ -86,18 +86,18 @@ func (s *session) runBatchComparisons(ctx context.Context) {
 
 func (s *session) compareBatches(ctx context.Context, d *followedPartition) {
 	p, set, machine := d.p, s.f.all.set, d.snapshot()
-	if ctx.Err() != nil || machine.Phase() != partition.Comparing || !p.isFollowerIn(d.machine.Epoch) {
+	if ctx.Err() != nil || machine.Phase() != replication.Comparing || !p.isFollowerIn(d.machine.Epoch) {
 		return
 	}
 	var ownErr error
-	own := func(offset int64) (sample partition.LogSample, _ error) {
+	own := func(offset int64) (sample replication.LogSample, _ error) {
 		sample, ownErr = SampleLog(p.log, offset)
 		return sample, ownErr
 	}
 	log := p.logState()
-	action, err := machine.CompareBatches(log, own, func(offset int64) (partition.LogSample, error) {
+	action, err := machine.CompareBatches(log, own, func(offset int64) (replication.LogSample, error) {
 		if set.sampleOf == nil {
-			return partition.LogSample{}, ErrUndetermined
+			return replication.LogSample{}, ErrUndetermined
 		}
 		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 		defer cancel()
@@ -105,7 +105,7 @@ func (s *session) compareBatches(ctx context.Context, d *followedPartition) {
 	})
 	if errors.Is(err, ErrUndetermined) {
 		set.dirs.ScrubSoon(p.log) // the scrubber at least reports a difference
-		action, err = partition.Action{Kind: partition.ComparisonDone}, nil
+		action, err = replication.Action{Kind: replication.ComparisonDone}, nil
 	}
 	d.handling.Lock()
 	defer d.handling.Unlock()
@@ -117,6 +117,6 @@ func (s *session) compareBatches(ctx context.Context, d *followedPartition) {
 		s.f.backOff(d)
 	default:
 		s.executeAction(d, action, &protocol.FollowerFetchResult{})
-		tick.Wake(s.f.wake)
+		timeutil.Wake(s.f.wake)
 	}
 }

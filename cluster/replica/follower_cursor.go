@@ -19,23 +19,23 @@ type cursor struct {
 	startCheck *cachedStartCheck // only FollowerSession.Fetch uses it
 
 	// Guarded by p.mu. While p is nil, only the main lane uses them.
-	sender      partition.Sender
+	sender      replication.Sender
 	sentUpTo    int64 // p.appended when the follower last had been sent all; -1: not in this run
 	sentHW      int64 // the high watermark that was last sent to the follower
 	sentStart   int64
-	resp        partition.FetchResponse // result of Leader.ValidateFetch
-	err         error                   // an error to send instead of records
+	resp        replication.FetchResponse // result of Leader.ValidateFetch
+	err         error                     // an error to send instead of records
 	maxBytes    int32
-	sentOn      partition.Lane // where the last records were sent
-	attached    bool           // the cursor is in p.mu.cursors
-	awaitsFetch bool           // an error was sent, or a fetch is being checked
-	reading     bool           // a lane reads records for it, without the lock
-	throttled   bool           // the follower is throttled and gets no records for a while
-	syncNow     bool           // the next response asks for a sync; see WaitDurable
+	sentOn      replication.Lane // where the last records were sent
+	attached    bool             // the cursor is in p.mu.cursors
+	awaitsFetch bool             // an error was sent, or a fetch is being checked
+	reading     bool             // a lane reads records for it, without the lock
+	throttled   bool             // the follower is throttled and gets no records for a while
+	syncNow     bool             // the next response asks for a sync; see WaitDurable
 
 	// Guarded by session.mu.
 	listed, urgent bool
-	listedOn       partition.Lane
+	listedOn       replication.Lane
 	next           *cursor
 }
 
@@ -54,7 +54,7 @@ func (c *cursor) beginFetch(q fetchPosition) {
 // decides which lane may wait for the disk.
 func (c *cursor) unsentLocked(end int64) int64 {
 	switch {
-	case c.sentOn == partition.BulkLane && c.sender.InFlight(): // later records must not overtake these
+	case c.sentOn == replication.BulkLane && c.sender.InFlight(): // later records must not overtake these
 		return math.MaxInt64
 	case c.sender.Next().From >= end || c.failsLocked():
 		return 0
@@ -66,7 +66,7 @@ func (c *cursor) unsentLocked(end int64) int64 {
 
 // failsLocked reports whether the last fetch is answered with something other than records.
 func (c *cursor) failsLocked() bool {
-	return c.err != nil || c.resp.Diverging != nil || c.resp.Failure != partition.NoFailure
+	return c.err != nil || c.resp.Diverging != nil || c.resp.Failure != replication.NoFailure
 }
 
 // waitsLocked reports whether nothing may be sent now. Only records follow records that are in
@@ -139,11 +139,11 @@ type FollowerRead struct {
 	ReadResult
 	TopicID   uuid.UUID
 	Partition int32
-	Position  partition.RunPosition
+	Position  replication.RunPosition
 	LogEnd    int64
 	Err       error // an error to send instead of records
 
-	RemovedBelow, RemovalVersion        int64 // see partition.CompactionRemovals
+	RemovedBelow, RemovalVersion        int64 // see replication.CompactionRemovals
 	ProducersDroppedBelow               int64
 	SyncNow, MustRebuild, LeaderHasTail bool
 	AgreedStart                         protocol.AgreedStart
@@ -151,7 +151,7 @@ type FollowerRead struct {
 }
 
 // read returns the response for one cursor. It returns false if there is nothing to send now.
-func (c *cursor) read(lane partition.Lane, maxBytes int) (FollowerRead, bool) {
+func (c *cursor) read(lane replication.Lane, maxBytes int) (FollowerRead, bool) {
 	if c.p == nil {
 		return FollowerRead{TopicID: c.key.topic, Partition: c.key.index, Position: c.sender.Next(), Err: c.err}, true
 	}
@@ -160,7 +160,7 @@ func (c *cursor) read(lane partition.Lane, maxBytes int) (FollowerRead, bool) {
 
 // readForFollower reads what a follower gets next. It returns false while the cursor waits for the
 // follower or a throttle, and if the records belong on the other lane.
-func (p *Partition) readForFollower(c *cursor, lane partition.Lane, maxBytes int) (res FollowerRead, ok bool) {
+func (p *Partition) readForFollower(c *cursor, lane replication.Lane, maxBytes int) (res FollowerRead, ok bool) {
 	p.mu.Lock()
 	r, appended := p.role.Load(), p.appended.Load()
 	res, ok = c.beginResponseLocked(r, lane)
@@ -199,7 +199,7 @@ func (p *Partition) readForFollower(c *cursor, lane partition.Lane, maxBytes int
 }
 
 // beginResponseLocked returns all of the next response but its records.
-func (c *cursor) beginResponseLocked(r *role, lane partition.Lane) (res FollowerRead, ok bool) {
+func (c *cursor) beginResponseLocked(r *role, lane replication.Lane) (res FollowerRead, ok bool) {
 	p := c.p
 	res = FollowerRead{TopicID: c.key.topic, Partition: c.key.index, Position: c.sender.Next()}
 	var end int64
@@ -216,7 +216,7 @@ func (c *cursor) beginResponseLocked(r *role, lane partition.Lane) (res Follower
 		c.awaitsFetch = true
 		return res, true
 	}
-	if unsent := c.unsentLocked(end); lane == partition.MainLane && c.session.laneFor(unsent) != lane {
+	if unsent := c.unsentLocked(end); lane == replication.MainLane && c.session.laneFor(unsent) != lane {
 		c.session.enqueue(c, unsent, noDelay, true)
 		return res, false
 	}
@@ -229,7 +229,7 @@ func (c *cursor) beginResponseLocked(r *role, lane partition.Lane) (res Follower
 		}
 	}
 	switch {
-	case c.resp.Failure == partition.LeaderUnavailable:
+	case c.resp.Failure == replication.LeaderUnavailable:
 		res.Err = r.unconfirmedError()
 	case c.resp.Diverging != nil:
 		res.Diverging = &commitlog.EpochEnd{Epoch: int32(c.resp.Diverging.Epoch), End: c.resp.Diverging.End}
@@ -238,7 +238,7 @@ func (c *cursor) beginResponseLocked(r *role, lane partition.Lane) (res Follower
 		res.Err = &commitlog.OffsetRangeError{Offset: from, Start: res.LogStart, End: end}
 	case from < p.log.LocalStart():
 		res.Err = &commitlog.NotLocalError{Offset: from, LocalStart: p.log.LocalStart()}
-	case c.resp.Failure != partition.NoFailure: // the offset was out of range when the fetch arrived
+	case c.resp.Failure != replication.NoFailure: // the offset was out of range when the fetch arrived
 		res.Err = &commitlog.OffsetRangeError{Offset: from, Start: c.resp.LogStart, End: c.resp.LeaderEnd}
 	}
 	if b := p.log.Mark().LossPoint; b.Epoch > 0 || c.resp.Unverified {
@@ -274,7 +274,7 @@ func (p *Partition) readSliceForFollower(r *role, follower metadata.BrokerID, re
 	}
 	res.Slice = slice
 	if !known {
-		return partition.NoOffset
+		return replication.NoOffset
 	}
 	return next
 }

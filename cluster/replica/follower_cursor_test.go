@@ -37,9 +37,9 @@ func TestLeaderEvictsPagesThatAllFollowersHaveRead(t *testing.T) {
 		feed, from := feeds[step.follower], end[step.follower]
 		feed.Fetch(FollowerFetch{
 			TopicID: f.id, From: from, LastEpoch: metadata.LeaderEpoch(min(from, 1) - 1),
-			MaxBytes: int32(step.batches * size), Grant: partition.SendGrant{Run: int64(run + 1)},
+			MaxBytes: int32(step.batches * size), Grant: replication.SendGrant{Run: int64(run + 1)},
 		})
-		for _, read := range readLane(feed, partition.MainLane) {
+		for _, read := range readLane(feed, replication.MainLane) {
 			end[step.follower] += int64(read.Slice.Len()) / size
 			read.Slice.Release()
 		}

@@ -24,7 +24,7 @@ const maxResponseSlices = 512
 
 // followerLane is what waits to be sent on one connection of a FollowerSession, whose lock guards it.
 type followerLane struct {
-	pipeline    partition.Pipeline
+	pipeline    replication.Pipeline
 	ready       cursorList
 	updateAt    time.Time       // when the first delay of a cursor in ready ends
 	urgent      int             // how many cursors in ready have records or an error
@@ -115,23 +115,23 @@ func (w *Wakeups) Fire() {
 func (f *FollowerSession) respondNow() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if l := &f.mu.lanes[partition.MainLane]; l.wake != nil {
+	if l := &f.mu.lanes[replication.MainLane]; l.wake != nil {
 		l.forceResponse()
 	}
 }
 
 // laneFor returns the lane for a partition that has so many bytes to send.
-func (f *FollowerSession) laneFor(unsent int64) partition.Lane {
+func (f *FollowerSession) laneFor(unsent int64) replication.Lane {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.laneForLocked(unsent)
 }
 
-func (f *FollowerSession) laneForLocked(unsent int64) partition.Lane {
-	if f.mu.hasBulk && !f.mu.lanes[partition.MainLane].pipeline.HasRoomFor(unsent) {
-		return partition.BulkLane
+func (f *FollowerSession) laneForLocked(unsent int64) replication.Lane {
+	if f.mu.hasBulk && !f.mu.lanes[replication.MainLane].pipeline.HasRoomFor(unsent) {
+		return replication.BulkLane
 	}
-	return partition.MainLane
+	return replication.MainLane
 }
 
 // enqueueAndWake queues a cursor that has no records to send, and notifies the waiting fetch. It
@@ -171,15 +171,15 @@ func (f *FollowerSession) enqueue(c *cursor, unsent int64, delay time.Duration, 
 
 // Acknowledge records a fetch on a lane, which the follower has sent after it had handled so many of
 // that lane's responses. It returns a time before which the fetch cannot have been sent.
-func (f *FollowerSession) Acknowledge(lane partition.Lane, responses int64) (earliest time.Time) {
+func (f *FollowerSession) Acknowledge(lane replication.Lane, responses int64) (earliest time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.mu.hasBulk = f.mu.hasBulk || lane == partition.BulkLane
+	f.mu.hasBulk = f.mu.hasBulk || lane == replication.BulkLane
 	return f.mu.lanes[lane].pipeline.Acknowledged(responses)
 }
 
 // IsDue reports whether a lane's next response should leave now. An empty one leaves at deadline.
-func (f *FollowerSession) IsDue(lane partition.Lane, deadline time.Time) bool {
+func (f *FollowerSession) IsDue(lane replication.Lane, deadline time.Time) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return time.Until(f.mu.lanes[lane].due(deadline)) <= 0
@@ -187,7 +187,7 @@ func (f *FollowerSession) IsDue(lane partition.Lane, deadline time.Time) bool {
 
 // Wait calls wake with the time at which a lane's next response is due, and until the next Read
 // again whenever that time moves closer. wake is called under a lock and must not block.
-func (f *FollowerSession) Wait(lane partition.Lane, deadline time.Time, wake func(due time.Time)) {
+func (f *FollowerSession) Wait(lane replication.Lane, deadline time.Time, wake func(due time.Time)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	l := &f.mu.lanes[lane]
@@ -199,7 +199,7 @@ func (f *FollowerSession) Wait(lane partition.Lane, deadline time.Time, wake fun
 // and appends the results to the given slice. The rest stays queued. A partition's records can move
 // from the main lane to the bulk lane without a pause, so the follower must first handle the
 // responses of the main lane up to the number after.
-func (f *FollowerSession) Read(lane partition.Lane, maxBytes int, into []FollowerRead) (_ []FollowerRead, after int64) {
+func (f *FollowerSession) Read(lane replication.Lane, maxBytes int, into []FollowerRead) (_ []FollowerRead, after int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	l := &f.mu.lanes[lane]
@@ -231,8 +231,8 @@ func (f *FollowerSession) Read(lane partition.Lane, maxBytes int, into []Followe
 		}
 		into = append(into, res)
 	}
-	if lane == partition.BulkLane {
-		after = f.mu.lanes[partition.MainLane].pipeline.Responses()
+	if lane == replication.BulkLane {
+		after = f.mu.lanes[replication.MainLane].pipeline.Responses()
 	}
 	return into, after
 }

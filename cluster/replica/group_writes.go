@@ -29,9 +29,9 @@ func (p *Partition) GroupBatchBytes() (usual, limit int) {
 // GroupWriteTask is the work under which a coordinator reports that a group's change is too large for
 // this partition. The group's smaller writes go on and prove nothing, so the failure
 // ends when the settings change, or when the group has stopped trying.
-func (p *Partition) GroupWriteTask(group string) failing.Task {
-	return failing.Task{
-		Kind: failing.GroupWrites, Topic: p.Topic(), Partition: p.Index(), Group: group, Expiry: time.Minute,
+func (p *Partition) GroupWriteTask(group string) taskhealth.Task {
+	return taskhealth.Task{
+		Kind: taskhealth.GroupWrites, Topic: p.Topic(), Partition: p.Index(), Group: group, Expiry: time.Minute,
 		Name: fmt.Sprintf("group %.200q in %s", group, p.Topic()), Owner: sameSettings{p, p.Settings()},
 	}
 }
@@ -41,5 +41,5 @@ type sameSettings struct {
 	settings *Settings
 }
 
-// Ended implements failing.Owner.
+// Ended implements taskhealth.Owner.
 func (s sameSettings) Ended() bool { return s.of.Settings() != s.settings }

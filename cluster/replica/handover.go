@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// This file is the leader's side of a handover; see partition.HandoverWait.
+// This file is the leader's side of a handover; see replication.HandoverWait.
 //
 // An append takes no lock of the partition, so the log checks Partition.held under its append lock.
 // Once the flag is set, at most one more write with acks=1 can reach the log: the one that already
@@ -34,9 +34,9 @@ type pendingHandover struct {
 // successor has the earlier ones. It returns the indexes of the handovers whose successors have not
 // caught up in time. If the change is optional, it releases their holds. The other holds continue.
 func (s *Set) HandOver(ctx context.Context, handovers []controller.Handover, optional bool) (behind []int) {
-	wait := partition.HandoverWait
+	wait := replication.HandoverWait
 	if optional {
-		wait = partition.OptionalHandoverWait
+		wait = replication.OptionalHandoverWait
 	}
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
@@ -118,7 +118,7 @@ func (p *Partition) appendAfterHold(r *role, b batch.Batch, o AppendOptions) (Ap
 		case timeout <= 0:
 			return Appended{}, r.unconfirmedError()
 		}
-		tick.Sleep(changed, min(left, timeout))
+		timeutil.Sleep(changed, min(left, timeout))
 	}
 }
 

@@ -25,7 +25,7 @@ type handoverFixture struct {
 	elapsed atomic.Int64
 }
 
-var successor = partition.Member{Broker: 2, Incarnation: uuid.UUID{2}}
+var successor = replication.Member{Broker: 2, Incarnation: uuid.UUID{2}}
 
 func newHandoverFixture(t *testing.T, fs vfs.FS) *handoverFixture {
 	replicas := []metadata.BrokerID{1, 2, 3}
@@ -40,13 +40,13 @@ func newHandoverFixture(t *testing.T, fs vfs.FS) *handoverFixture {
 }
 
 func (b *handoverFixture) apply() {
-	b.ApplyRole(b.state, partition.Peer{Member: successor, MayJoinISR: true})
+	b.ApplyRole(b.state, replication.Peer{Member: successor, MayJoinISR: true})
 }
 
 // doneAfterFetch reports whether the handover is done once the successor has reached an offset.
 func (b *handoverFixture) doneAfterFetch(end int64) bool {
-	b.runLeaderEvent(func(l *partition.Leader, now time.Time) partition.Effects {
-		return l.Fetched(partition.Fetch{Member: successor, End: end, Committable: end}, now)
+	b.runLeaderEvent(func(l *replication.Leader, now time.Time) replication.Effects {
+		return l.Fetched(replication.Fetch{Member: successor, End: end, Committable: end}, now)
 	})
 	return b.advanceHandover(&b.pending)
 }
@@ -118,7 +118,7 @@ func TestHeldWriteIsRejectedAtItsDeadline(t *testing.T) {
 		b, began := newHandoverFixture(t, vfs.NewMem(1)), time.Now()
 		b.env.mono = func() time.Time { return testTime.Add(time.Since(began)) }
 		b.advanceHandover(&b.pending)
-		const timeout = partition.MaxWriteHold / 4
+		const timeout = replication.MaxWriteHold / 4
 		_, err := b.Append(records(t, 1, 10), AppendOptions{Acks: 1, Now: testTime, Deadline: testTime.Add(timeout)})
 		if waited := time.Since(began); err == nil || waited != timeout || b.log.End() != 0 {
 			t.Errorf("got %v after %s, want an error after %s", err, waited, timeout)
@@ -136,14 +136,14 @@ func TestHeldWriteIsAppendedOnlyIfTheLeaderStays(t *testing.T) {
 		"another change wins":  {end: func(b *handoverFixture) { b.state.PartitionEpoch++; b.apply() }, appended: true},
 		"the hold is released": {end: func(b *handoverFixture) { b.releaseHold(&b.pending) }, appended: true},
 		"the hold expires": {
-			end: func(b *handoverFixture) { b.elapsed.Store(int64(partition.MaxWriteHold)) }, appended: true,
+			end: func(b *handoverFixture) { b.elapsed.Store(int64(replication.MaxWriteHold)) }, appended: true,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := newHandoverFixture(t, vfs.NewMem(1))
 			b.advanceHandover(&b.pending)
 			if name == "the hold expires" { // keeps the write's real timer short
-				b.elapsed.Store(int64(partition.MaxWriteHold - time.Millisecond))
+				b.elapsed.Store(int64(replication.MaxWriteHold - time.Millisecond))
 			}
 			result := b.write()
 			testkit.Await(t, func() error {

@@ -15,7 +15,7 @@ import (
 func TestIdleReplicaUsesLittleHeap(t *testing.T) {
 	const partitions, most = 400, 4096
 	path := t.TempDir() // a disk in memory would count too
-	dirs := logkit.OpenDirs(t, storage.DirsOptions{FS: vfs.OS(), Paths: []string{path}})
+	dirs := replicatest.OpenDirs(t, storage.DirsOptions{FS: vfs.OS(), Paths: []string{path}})
 	defer func() { _ = dirs.Close() }()
 	s := &testBroker{t: t, im: metadata.Empty()}
 	s.Set = NewSet(Options{BrokerID: 1, Dirs: dirs, Logger: slog.New(slog.DiscardHandler)})

@@ -43,7 +43,7 @@ type ingestQueue struct {
 
 func (q *ingestQueue) queueEpochRaise(p *Partition, source metadata.LeaderEpoch) {
 	q.put(p, source)
-	tick.Wake(q.more)
+	timeutil.Wake(q.more)
 }
 
 func (q *ingestQueue) queueIngestEnd(p *Partition) { q.queueEpochRaise(p, -1) }
@@ -70,7 +70,7 @@ func (q *ingestQueue) take() map[*Partition]metadata.LeaderEpoch {
 // run serves the queue until ctx ends.
 func (q *ingestQueue) run(ctx context.Context, log *rateLimitedLog) {
 	var again <-chan time.Time
-	backoff := tick.Backoff{First: minIngestBackoff, Max: maxIngestBackoff}
+	backoff := timeutil.Backoff{First: minIngestBackoff, Max: maxIngestBackoff}
 	for repeats := 0; ; {
 		select {
 		case <-ctx.Done():

@@ -39,21 +39,21 @@ type isrQueue struct {
 		waiting []pendingChange
 	}
 	more    chan struct{}
-	ended   [3]atomic.Int64 // counts finished proposals by partition.ProposalOutcome
-	changed [partition.NumISRChangeReasons]atomic.Int64
+	ended   [3]atomic.Int64 // counts finished proposals by replication.ProposalOutcome
+	changed [replication.NumISRChangeReasons]atomic.Int64
 }
 
 type pendingChange struct {
 	p *Partition
-	c *partition.Proposal
+	c *replication.Proposal
 }
 
 // add queues a proposal. Each partition has at most one.
-func (q *isrQueue) add(p *Partition, c *partition.Proposal) {
+func (q *isrQueue) add(p *Partition, c *replication.Proposal) {
 	q.mu.Lock()
 	q.mu.waiting = append(q.mu.waiting, pendingChange{p, c})
 	q.mu.Unlock()
-	tick.Wake(q.more)
+	timeutil.Wake(q.more)
 }
 
 // run proposes queued changes in batches until ctx ends. Several goroutines may run it at once.
@@ -79,7 +79,7 @@ func (q *isrQueue) take() []pendingChange {
 	if len(q.mu.waiting) == 0 {
 		q.mu.waiting = nil
 	} else {
-		tick.Wake(q.more)
+		timeutil.Wake(q.more)
 	}
 	return batch
 }
@@ -99,7 +99,7 @@ func (q *isrQueue) propose(ctx context.Context, batch []pendingChange) {
 	for i, b := range batch {
 		o := proposalOutcome(errs[i])
 		q.ended[o].Add(1)
-		if o == partition.ProposalApplied {
+		if o == replication.ProposalApplied {
 			q.logISRChange(b.p, b.c)
 		}
 		b.p.proposalDone(b.c, o)
@@ -107,7 +107,7 @@ func (q *isrQueue) propose(ctx context.Context, batch []pendingChange) {
 }
 
 // logISRChange logs and counts a proposal that was applied.
-func (q *isrQueue) logISRChange(p *Partition, c *partition.Proposal) {
+func (q *isrQueue) logISRChange(p *Partition, c *replication.Proposal) {
 	if to := c.Successor; to != nil {
 		q.log.logger.Info("leadership handed to a replica with a longer log",
 			"topic", p.Topic(), "partition", p.Index(), "broker", to.Broker)
@@ -116,9 +116,9 @@ func (q *isrQueue) logISRChange(p *Partition, c *partition.Proposal) {
 		q.changed[ch.Reason].Add(1)
 		args := []any{"topic", p.Topic(), "partition", p.Index(), "broker", ch.Broker}
 		switch ingest := p.role.Load().meta.Ingest; {
-		case ch.Reason == partition.CaughtUp:
+		case ch.Reason == replication.CaughtUp:
 			q.log.info("follower joined the ISR", ch.Reason.String(), args...)
-		case ch.Reason == partition.LostRecords && ingest != nil && ingest.HoldRetention && p.pointer.Load() != nil:
+		case ch.Reason == replication.LostRecords && ingest != nil && ingest.HoldRetention && p.pointer.Load() != nil:
 			q.log.info("follower left the ISR until it has the restored records", ch.Reason.String(), args...)
 		default:
 			q.log.warn("follower left the ISR", ch.Reason.String(), args...)
@@ -128,14 +128,14 @@ func (q *isrQueue) logISRChange(p *Partition, c *partition.Proposal) {
 
 // proposalOutcome classifies a proposal's error. Anything but a definite refusal is Unknown
 // (KIP-497).
-func proposalOutcome(err error) partition.ProposalOutcome {
+func proposalOutcome(err error) replication.ProposalOutcome {
 	var gone *metadata.UnknownTopicIDError
 	var stale *metadata.StaleIncarnationError
 	switch {
 	case err == nil:
-		return partition.ProposalApplied
+		return replication.ProposalApplied
 	case controller.IsConflict(err), errors.As(err, &gone), errors.As(err, &stale):
-		return partition.ProposalRejected
+		return replication.ProposalRejected
 	}
-	return partition.ProposalUncertain
+	return replication.ProposalUncertain
 }

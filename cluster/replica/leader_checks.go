@@ -32,10 +32,10 @@ func (s *Set) runLeaderChecks(ctx context.Context) {
 // awaitLeaderCheck waits for pause. It returns sooner when the broker is isolated, since waiting
 // writes are answered only by a check, or when the controller's verdict lets other followers join.
 func (s *Set) awaitLeaderCheck(ctx context.Context, interval time.Duration) bool {
-	const step = 2 * tick.BaseInterval
+	const step = 2 * timeutil.BaseInterval
 	impaired := s.env.impaired()
-	for end := time.Now().Add(interval); tick.Sleep(ctx.Done(), min(time.Until(end), tick.UntilTick(time.Now(), step))); {
-		if time.Until(end) < tick.BaseInterval || s.Isolated() || !s.env.impaired().SameImpairments(impaired) {
+	for end := time.Now().Add(interval); timeutil.Sleep(ctx.Done(), min(time.Until(end), timeutil.UntilTick(time.Now(), step))); {
+		if time.Until(end) < timeutil.BaseInterval || s.Isolated() || !s.env.impaired().SameImpairments(impaired) {
 			return true
 		}
 	}
@@ -69,7 +69,7 @@ func (s *Set) tickLeaders(round, turns int) (needsController bool) {
 			p.failWaitsOnExpiry(r)
 		}
 		needsController = needsController || status.NeedsController
-		serves = serves || err == nil && status.Reason == partition.LeadershipConfirmed
+		serves = serves || err == nil && status.Reason == replication.LeadershipConfirmed
 	}
 	s.serves.Store(serves)
 	return needsController

@@ -14,7 +14,7 @@ import (
 // Lease tells the leaders on this broker whether the process was paused, and when the controller
 // last confirmed their leaderships. *cluster.Lease implements it. Its methods do not block.
 type Lease interface {
-	// Resumed, Confirmed and LastControllerContact return the fields of partition.LeaseState.
+	// Resumed, Confirmed and LastControllerContact return the fields of replication.LeaseState.
 	Resumed() time.Time
 	Confirmed() time.Time
 	LastControllerContact() time.Time
@@ -36,24 +36,24 @@ const confirmLookahead = time.Second
 // would then report a stale log end to consumers, or append records that are truncated later.
 //
 // Recent fetches of the followers confirm a leadership, and so does the controller; see
-// partition.Leader.CheckLeadership. Without a confirmation a request waits, because the cause is usually a
+// replication.Leader.CheckLeadership. Without a confirmation a request waits, because the cause is usually a
 // short stall, and a refusal would cost the client a metadata refresh and could reorder its
-// records. Requests are refused only once the leadership has expired (partition.LeadershipStatus.Expired).
+// records. Requests are refused only once the leadership has expired (replication.LeadershipStatus.Expired).
 //
 // A request waits in its handler, so the later requests of its connection stay behind it and keep
 // their order. It polls, because waits are rare and a confirmation has several sources.
 type leadershipConfirmer struct {
 	lease             Lease // if nil, no request waits and no leadership expires
 	log               *rateLimitedLog
-	waits, rejections [partition.NumUnconfirmedReasons]atomic.Int64
+	waits, rejections [replication.NumUnconfirmedReasons]atomic.Int64
 	fetches           fetchSignal
 }
 
-func (c *leadershipConfirmer) evidence() partition.LeaseState {
+func (c *leadershipConfirmer) evidence() replication.LeaseState {
 	if c.lease == nil {
-		return partition.LeaseState{}
+		return replication.LeaseState{}
 	}
-	return partition.LeaseState{Resumed: c.lease.Resumed(), Confirmed: c.lease.Confirmed(), LastControllerContact: c.lease.LastControllerContact()}
+	return replication.LeaseState{Resumed: c.lease.Resumed(), Confirmed: c.lease.Confirmed(), LastControllerContact: c.lease.LastControllerContact()}
 }
 
 // unconfirmedAfterPause reports whether the process was paused and the controller has not confirmed
@@ -71,28 +71,28 @@ func (c *leadershipConfirmer) requestConfirmation(since time.Time) {
 // check returns whether the leadership that r describes is confirmed, and asks the controller or
 // the followers for a confirmation if one is needed. It returns an error if that leadership has
 // ended.
-func (c *leadershipConfirmer) check(p *Partition, r *role) (partition.LeadershipStatus, error) {
+func (c *leadershipConfirmer) check(p *Partition, r *role) (replication.LeadershipStatus, error) {
 	evidence := c.evidence() // read first, because it must not be newer than the role
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if current := p.role.Load(); p.mu.lead == nil || current.meta.LeaderEpoch != r.meta.LeaderEpoch {
-		return partition.LeadershipStatus{}, cmp.Or(current.err, current.notLeaderError())
+		return replication.LeadershipStatus{}, cmp.Or(current.err, current.notLeaderError())
 	}
 	now := p.env.mono()
 	s := p.mu.lead.CheckLeadership(evidence, now)
 	s.Expired = s.Expired && c.lease != nil
-	if unconfirmed := s.Reason != partition.LeadershipConfirmed; unconfirmed != p.maybeUnconfirmed.Load() {
+	if unconfirmed := s.Reason != replication.LeadershipConfirmed; unconfirmed != p.maybeUnconfirmed.Load() {
 		p.maybeUnconfirmed.Store(unconfirmed)
 	}
 	var until time.Duration
-	if ahead := now.Add(confirmLookahead); s.Reason == partition.LeadershipConfirmed && p.mu.lead.StaysConfirmed(now, ahead) {
+	if ahead := now.Add(confirmLookahead); s.Reason == replication.LeadershipConfirmed && p.mu.lead.StaysConfirmed(now, ahead) {
 		until = ahead.Sub(p.env.began)
 	}
 	p.confirmedUntil.Store(int64(until))
 	if s.NeedsController {
 		c.requestConfirmation(now.Add(-renewInterval))
 	}
-	if s.Reason == partition.ProcessPaused && !s.Expired {
+	if s.Reason == replication.ProcessPaused && !s.Expired {
 		p.triggerFetchesLocked()
 	}
 	return s, nil
@@ -119,7 +119,7 @@ func (c *leadershipConfirmer) awaitRead(p *Partition, r *role) error {
 	if len(r.meta.Replicas) == 1 {
 		return r.checkLeader()
 	}
-	confirmed := func(s partition.LeadershipStatus) bool { return s.Reason == partition.LeadershipConfirmed }
+	confirmed := func(s replication.LeadershipStatus) bool { return s.Reason == replication.LeadershipConfirmed }
 	return c.await(p, r, confirmed, func() bool { return true })
 }
 
@@ -128,12 +128,12 @@ func (c *leadershipConfirmer) awaitAppend(p *Partition, r *role, deadline time.T
 	if !p.maybeUnconfirmed.Load() && (len(r.meta.Replicas) == 1 || !p.env.unconfirmedAfterPause()) {
 		return nil
 	}
-	return c.await(p, r, partition.LeadershipStatus.AllowsAppends, func() bool { return p.env.mono().Before(deadline) })
+	return c.await(p, r, replication.LeadershipStatus.AllowsAppends, func() bool { return p.env.mono().Before(deadline) })
 }
 
 // await polls the leadership's status until the function enough returns true for it. It gives up
 // with an error when the leadership ends or expires, or when mayWait returns false.
-func (c *leadershipConfirmer) await(p *Partition, r *role, enough func(partition.LeadershipStatus) bool, mayWait func() bool,
+func (c *leadershipConfirmer) await(p *Partition, r *role, enough func(replication.LeadershipStatus) bool, mayWait func() bool,
 ) error {
 	s, err := c.check(p, r)
 	pending := func() bool { return err == nil && !enough(s) && !s.Expired && c.lease != nil && mayWait() }
@@ -144,7 +144,7 @@ func (c *leadershipConfirmer) await(p *Partition, r *role, enough func(partition
 			s, err = c.check(p, r)
 			return pending()
 		})
-		if reason != partition.VerifyingLog { // verifying is part of every restart, so it is not logged
+		if reason != replication.VerifyingLog { // verifying is part of every restart, so it is not logged
 			c.log.warn("requests were delayed while this broker confirmed that it is still the partition leader",
 				reason.String(),
 				"topic", p.Topic(), "partition", p.Index(), "waited", p.env.mono().Sub(began).String())
@@ -154,7 +154,7 @@ func (c *leadershipConfirmer) await(p *Partition, r *role, enough func(partition
 		return err
 	}
 	c.rejections[s.Reason].Add(1)
-	if s.Reason != partition.VerifyingLog || s.Expired {
+	if s.Reason != replication.VerifyingLog || s.Expired {
 		c.log.warn("rejecting requests because this broker cannot confirm that it is still the partition leader",
 			s.Reason.String(),
 			"topic", p.Topic(), "partition", p.Index(), "epoch", r.meta.LeaderEpoch)
@@ -164,7 +164,7 @@ func (c *leadershipConfirmer) await(p *Partition, r *role, enough func(partition
 
 // poll calls pending with a backoff until it returns false.
 func poll(pending func() bool) {
-	backoff := tick.Backoff{First: 250 * time.Microsecond, Max: 50 * time.Millisecond}
+	backoff := timeutil.Backoff{First: 250 * time.Microsecond, Max: 50 * time.Millisecond}
 	for n := 0; pending(); n++ {
 		time.Sleep(backoff.Delay(n))
 	}
@@ -204,7 +204,7 @@ func (e *env) isolated() bool {
 	if e.confirmer.lease == nil {
 		return false
 	}
-	x, since := e.confirmer.evidence(), e.mono().Add(-partition.IsolationTimeout)
+	x, since := e.confirmer.evidence(), e.mono().Add(-replication.IsolationTimeout)
 	return x.LastControllerContact.Before(since) && x.Resumed.Before(since)
 }
 

@@ -29,8 +29,8 @@ func (p *Partition) countBacklog(follower metadata.BrokerID, n int) {
 func CatchUpBytes(s *Set) int64 { return s.env.load.ownBacklog.Load() }
 
 // BytesHandled returns the bytes that this broker has handled. The sums fall when a topic is deleted.
-func BytesHandled(s *Set) impair.Load {
-	l := impair.Load{Written: s.env.load.fetched.Load(), Backlog: s.env.load.backlog.Load()}
+func BytesHandled(s *Set) impairment.Load {
+	l := impairment.Load{Written: s.env.load.fetched.Load(), Backlog: s.env.load.backlog.Load()}
 	for t := range s.byID.all() {
 		l.Written += t.bytesIn.Load()
 		l.Transferred += t.bytesOut.Load() + t.replicated.Load()

@@ -69,6 +69,6 @@ func (l LocalLog) Scan(ctx context.Context, from, end int64, f func(batch.Batch)
 }
 
 // ReportAbortedTxnLoss stores the loss of a transaction that is aborted although it may have been committed.
-func (s *Set) ReportAbortedTxnLoss(l LocalLog, r mark.Range, why string) error {
-	return s.dirs.ReportLoss(l.Log, mark.Loss{Range: r, Reason: why}, "")
+func (s *Set) ReportAbortedTxnLoss(l LocalLog, r incomplete.Range, why string) error {
+	return s.dirs.ReportLoss(l.Log, incomplete.Loss{Range: r, Reason: why}, "")
 }

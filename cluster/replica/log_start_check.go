@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// This file carries out what package partition decides about replicas whose log starts differ.
+// This file carries out what package replication decides about replicas whose log starts differ.
 
 // appliesRetention reports whether this replica decides what has expired. A leader without a
 // controller may have missed a longer retention, so it waits until it would have to refuse writes.
@@ -30,7 +30,7 @@ func (p *Partition) isRetentionUnknown() bool {
 
 // cachedStartCheck is a verdict with what it depends on, so that not every fetch reads the log for it.
 type cachedStartCheck struct {
-	partition.LogStartDecision
+	replication.LogStartDecision
 	key startCheckKey
 }
 
@@ -42,17 +42,17 @@ type startCheckKey struct {
 }
 
 // checkLogStart returns the leader's verdict on the log start in a fetch. Call it without the lock.
-func (c *cursor) checkLogStart(r *role, q fetchPosition) partition.LogStartDecision {
+func (c *cursor) checkLogStart(r *role, q fetchPosition) replication.LogStartDecision {
 	p := c.p
 	if max(q.logStart, q.agreedStart) <= p.log.Start() {
 		c.startCheck = nil
-		return partition.LogStartDecision{}
+		return replication.LogStartDecision{}
 	}
 	of := startCheckKey{r, p.Settings(), q.logStart, q.agreedStart, q.LastEpoch < 0}
 	if c.startCheck == nil || c.startCheck.key != of || c.startCheck.Wait {
-		x := partition.Fetch{LogStart: q.logStart, AgreedStart: q.agreedStart}
+		x := replication.Fetch{LogStart: q.logStart, AgreedStart: q.agreedStart}
 		eligible := isInISROrELR(&r.meta, c.session.follower.Broker)
-		decision := partition.CheckFollowerLogStart(x, q.FetchRequest, eligible, r.epochStart, p.logState(), p.logStartState())
+		decision := replication.CheckFollowerLogStart(x, q.FetchRequest, eligible, r.epochStart, p.logState(), p.logStartState())
 		c.startCheck = &cachedStartCheck{decision, of}
 	}
 	return c.startCheck.LogStartDecision
@@ -82,7 +82,7 @@ func (a *fetchers) queueTakeOver(d *followedPartition) {
 	a.mu.Lock()
 	a.mu.toLead[controller.TopicPartition{Topic: d.p.Topic(), Partition: d.p.index}] = d.machine.Epoch
 	a.mu.Unlock()
-	tick.Wake(a.set.failureWake)
+	timeutil.Wake(a.set.failureWake)
 }
 
 // takeOverLeaderships replaces leaders that lack old records. After a failure, the leader's next

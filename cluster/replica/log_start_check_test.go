@@ -112,8 +112,8 @@ func TestLeaderAdoptsHigherFollowerLogStartOrRequestsRebuild(t *testing.T) {
 func TestFollowerKeepsAgreedStartBelowUnverifiedLogStart(t *testing.T) {
 	for _, agreed := range []int64{0, 3, 5} {
 		_, p := tenRecords(t, nil, 2, 1)
-		a := partition.Action{HighWatermark: 10, LogStart: 5, AgreedStart: agreed}
-		if err := p.adoptLeaderOffsets(&partition.Follower{}, a, 0); err != nil || p.log.Start() != 5 ||
+		a := replication.Action{HighWatermark: 10, LogStart: 5, AgreedStart: agreed}
+		if err := p.adoptLeaderOffsets(&replication.Follower{}, a, 0); err != nil || p.log.Start() != 5 ||
 			p.logStartState().AgreedStart() != agreed {
 			t.Errorf("%+v: it starts at %d, agreed %d: %v", a, p.log.Start(), p.logStartState().AgreedStart(), err)
 		}

@@ -34,7 +34,7 @@ func (q *logStartSaver) add(p *Partition) {
 	q.mu.Lock()
 	q.unsaved[p] = true
 	q.mu.Unlock()
-	tick.Wake(q.wake)
+	timeutil.Wake(q.wake)
 }
 
 func (q *logStartSaver) take() []*Partition {
@@ -68,7 +68,7 @@ func (p *Partition) isStartSaved() bool {
 	if p.durableLogStart() < start || p.mu.lead == nil {
 		return false
 	}
-	return !slices.ContainsFunc(p.mu.lead.Replicas(), func(r partition.ReplicaState) bool {
+	return !slices.ContainsFunc(p.mu.lead.Replicas(), func(r replication.ReplicaState) bool {
 		return r.InMaximalISR && r.LogStart < start
 	})
 }
@@ -90,7 +90,7 @@ func (s *Set) saveLogStarts(ctx context.Context) {
 			for _, p := range parts {
 				q.add(p)
 			}
-			tick.Sleep(ctx.Done(), saveRetryDelay)
+			timeutil.Sleep(ctx.Done(), saveRetryDelay)
 			continue
 		}
 		for i, p := range parts {

@@ -104,10 +104,10 @@ func (p *Partition) takeWaitsLocked(over func(*deleteRecordsWait) bool) (taken [
 }
 
 // isLive reports whether a replica is in the ISR or may join it.
-func isLive(r partition.ReplicaState, peers []partition.Peer) bool {
+func isLive(r replication.ReplicaState, peers []replication.Peer) bool {
 	if r.InISR {
 		return true
 	}
-	i := slices.IndexFunc(peers, func(q partition.Peer) bool { return q.Broker == r.Broker })
+	i := slices.IndexFunc(peers, func(q replication.Peer) bool { return q.Broker == r.Broker })
 	return i >= 0 && peers[i].MayJoinISR
 }

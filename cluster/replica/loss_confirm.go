@@ -23,7 +23,7 @@ import (
 
 // lossConfirmation is a Set's state for both sides of that exchange.
 type lossConfirmation struct {
-	ask  func(context.Context, metadata.BrokerID, FormerEndRequest) (partition.EpochEnd, error)
+	ask  func(context.Context, metadata.BrokerID, FormerEndRequest) (replication.EpochEnd, error)
 	runs []uuid.UUID   // storage.RunHistory.StartupIDs, from before this run was registered
 	more chan struct{} // an image was applied
 }
@@ -38,7 +38,7 @@ type FormerEndRequest struct {
 
 // formerEnd is the end of a whole log when it was first found outside the ISR and the ELR.
 type formerEnd struct {
-	partition.EpochEnd
+	replication.EpochEnd
 	knownLossEpoch metadata.LeaderEpoch // it has followed the winners of elections up to this epoch
 }
 
@@ -67,22 +67,22 @@ func (p *Partition) noteFormerEnd(old *role, m *metadata.Partition) {
 	var end *formerEnd
 	mayHaveLostEnd := opened && p.env.powerLoss && !p.env.syncedBefore.Contains(p.Topic())
 	if now := p.log.Mark(); now.Causes == 0 && !mayHaveLostEnd {
-		last := partition.EpochEnd{Epoch: metadata.LeaderEpoch(p.log.LastEpoch()), End: p.log.End()}
+		last := replication.EpochEnd{Epoch: metadata.LeaderEpoch(p.log.LastEpoch()), End: p.log.End()}
 		end = &formerEnd{last, metadata.LeaderEpoch(now.LossPoint.Epoch)}
 	}
 	p.formerEnd.Store(end)
 }
 
 // FormerLogEnd answers a FormerEndRequest. Errors: ErrUndetermined, and those of ByID.
-func (s *Set) FormerLogEnd(q FormerEndRequest) (partition.EpochEnd, error) {
+func (s *Set) FormerLogEnd(q FormerEndRequest) (replication.EpochEnd, error) {
 	p, err := s.ByID(q.TopicID, q.Partition)
 	if err != nil {
-		return partition.EpochEnd{}, err
+		return replication.EpochEnd{}, err
 	}
 	end := p.formerEnd.Load()
 	sameDisk := slices.ContainsFunc(s.lossConfirm.runs, func(id uuid.UUID) bool { return id.String() == q.Incarnation })
 	if !sameDisk || end == nil || max(end.Epoch, end.knownLossEpoch) >= q.Elected {
-		return partition.EpochEnd{}, ErrUndetermined
+		return replication.EpochEnd{}, ErrUndetermined
 	}
 	return end.EpochEnd, nil
 }
@@ -123,9 +123,9 @@ func (s *Set) dismissFalseLossReports(ctx context.Context) {
 		}
 		if err := errors.Join(failed, s.dirs.DismissLosses(falseReports)); err != nil {
 			s.logger.Debug("reports of lost records are checked again", "err", err)
-			tick.Wake(s.lossConfirm.more)
+			timeutil.Wake(s.lossConfirm.more)
 		}
-		tick.Sleep(ctx.Done(), time.Second/4) // images can come by the thousand
+		timeutil.Sleep(ctx.Done(), time.Second/4) // images can come by the thousand
 	}
 }
 
@@ -160,7 +160,7 @@ func (s *Set) isFalseLossReport(ctx context.Context, l storage.LossReport, heard
 
 // hasRecordsUpTo reports whether the log has, or once had, all of a log with the given end. This
 // log ended at elected when it was elected.
-func (p *Partition) hasRecordsUpTo(last partition.EpochEnd, elected int64) bool {
+func (p *Partition) hasRecordsUpTo(last replication.EpochEnd, elected int64) bool {
 	mine := p.endOf(last.Epoch)
 	if mine.Epoch < 0 { // one of the logs is empty, or retention has deleted that epoch
 		return last.End == elected && elected <= p.log.Start()

@@ -12,12 +12,12 @@ import (
 
 func TestFormerLogEndRequiresCompleteLogOnSameDisk(t *testing.T) {
 	for name, c := range map[string]struct {
-		mark                                  mark.Mark
+		mark                                  incomplete.Mark
 		otherRun, powerLoss, synced, responds bool
 	}{
 		"whole":                      {responds: true},
-		"marked":                     {mark: mark.Mark{Causes: mark.JournalSalvaged}},
-		"has followed":               {mark: mark.Mark{LossPoint: mark.LossPoint{Epoch: 7}}},
+		"marked":                     {mark: incomplete.Mark{Causes: incomplete.JournalSalvaged}},
+		"has followed":               {mark: incomplete.Mark{LossPoint: incomplete.LossPoint{Epoch: 7}}},
 		"of another run":             {otherRun: true},
 		"after power loss":           {powerLoss: true},
 		"synced before a power loss": {powerLoss: true, synced: true, responds: true},
@@ -39,7 +39,7 @@ func TestFormerLogEndRequiresCompleteLogOnSameDisk(t *testing.T) {
 		if errors.Is(err, ErrUndetermined) == c.responds || c.responds && !p.hasRecordsUpTo(last, 3) {
 			t.Errorf("%s: %+v, %v", name, last, err)
 		}
-		if p.hasRecordsUpTo(partition.EpochEnd{Epoch: last.Epoch, End: 4}, 3) {
+		if p.hasRecordsUpTo(replication.EpochEnd{Epoch: last.Epoch, End: 4}, 3) {
 			t.Errorf("%s: a longer log disproves the loss", name)
 		}
 	}

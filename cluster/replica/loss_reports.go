@@ -39,7 +39,7 @@ func (s *Set) LogEnd(topic uuid.UUID, index int32) (controller.LogEnd, bool) {
 	}, true
 }
 
-// MarkBehind gives mark.ElectedOutOfSync to a replica that is about to be elected.
+// MarkBehind gives incomplete.ElectedOutOfSync to a replica that is about to be elected.
 func (s *Set) MarkBehind(topic uuid.UUID, index int32) error {
 	p, err := s.ByID(topic, index)
 	if err != nil {
@@ -48,10 +48,10 @@ func (s *Set) MarkBehind(topic uuid.UUID, index int32) error {
 	if r := p.role.Load(); r.err != nil || r.leads { // a late request
 		return r.err
 	}
-	return p.log.ChangeMark(mark.Mark{Causes: mark.ElectedOutOfSync}.Merge)
+	return p.log.ChangeMark(incomplete.Mark{Causes: incomplete.ElectedOutOfSync}.Merge)
 }
 
-// resolveMark stores what partition.View.ResolveMark decides. If a loss cannot be stored, the
+// resolveMark stores what replication.View.ResolveMark decides. If a loss cannot be stored, the
 // partition goes offline, because followers would drop the last copies.
 func (s *Set) resolveMark(p *Partition, m *metadata.Partition) {
 	if r := p.role.Load(); r.err != nil || p.log.Mark().Causes == 0 || m.LeaderEpoch < r.meta.LeaderEpoch ||
@@ -59,7 +59,7 @@ func (s *Set) resolveMark(p *Partition, m *metadata.Partition) {
 		return
 	}
 	before := p.log.Mark()
-	view := partition.ViewOf(m)
+	view := replication.ViewOf(m)
 	next, losses := view.ResolveMark(s.self, before, p.log.End())
 	if next == before {
 		return
@@ -67,13 +67,13 @@ func (s *Set) resolveMark(p *Partition, m *metadata.Partition) {
 	var err error
 	for _, l := range losses {
 		var note storage.LossDetails
-		if l.From != mark.UnknownOffset && l.To == mark.UnknownOffset { // no witness can speak for holes
+		if l.From != incomplete.UnknownOffset && l.To == incomplete.UnknownOffset { // no witness can speak for holes
 			note.FormerISR = s.formerMembersOf(p, &p.role.Load().meta, m)
 		}
 		err = errors.Join(err, s.reportLossWithNote(p, l, note))
 	}
 	if err == nil {
-		err = p.log.ChangeMark(func(mark.Mark) mark.Mark { return next })
+		err = p.log.ChangeMark(func(incomplete.Mark) incomplete.Mark { return next })
 	}
 	switch {
 	case len(losses) == 0: // a mark that stays only costs the next start its proof
@@ -81,16 +81,16 @@ func (s *Set) resolveMark(p *Partition, m *metadata.Partition) {
 		s.logger.Error("replica is offline on this broker", "topic", p.Topic(), "partition", p.index, "err", err)
 		p.reopenable.Store(true)
 		p.fail(p.offlineError(fmt.Errorf("cannot write the data loss report: %w", err)))
-	case before.Causes&mark.ElectedOutOfSync == 0 && s.countLoss != nil: // the election has counted those
+	case before.Causes&incomplete.ElectedOutOfSync == 0 && s.countLoss != nil: // the election has counted those
 		s.countLoss()
 	}
 }
 
-func (s *Set) reportLoss(p *Partition, l mark.Loss, strayPath string) error {
+func (s *Set) reportLoss(p *Partition, l incomplete.Loss, strayPath string) error {
 	return s.reportLossWithNote(p, l, storage.LossDetails{StrayPath: strayPath})
 }
 
-func (s *Set) reportLossWithNote(p *Partition, l mark.Loss, note storage.LossDetails) error {
+func (s *Set) reportLossWithNote(p *Partition, l incomplete.Loss, note storage.LossDetails) error {
 	s.logger.Error("acknowledged records may have been lost", "topic", p.Topic(), "partition", p.index,
 		"from", l.From, "to", l.To, "cause", l.Reason, "kept_in", note.StrayPath)
 	return errors.Join(s.keepStrays(p), s.dirs.ReportLossWithDetails(p.log, l, note))
@@ -109,8 +109,8 @@ func (s *Set) keepStraysOf(topic uuid.UUID, index int32, settings *Settings) err
 	return s.dirs.ProtectStrays(topic, index)
 }
 
-// inheritLossPoint stores the leader's mark.LossPoint in a follower's log.
-func (s *Set) inheritLossPoint(p *Partition, b mark.LossPoint) error {
+// inheritLossPoint stores the leader's incomplete.LossPoint in a follower's log.
+func (s *Set) inheritLossPoint(p *Partition, b incomplete.LossPoint) error {
 	if b.Epoch <= p.log.Mark().LossPoint.Epoch {
 		return nil
 	}
@@ -119,16 +119,16 @@ func (s *Set) inheritLossPoint(p *Partition, b mark.LossPoint) error {
 			return err
 		}
 	}
-	return p.log.ChangeMark(mark.Mark{LossPoint: b}.Merge)
+	return p.log.ChangeMark(incomplete.Mark{LossPoint: b}.Merge)
 }
 
 // queueQuarantine leaves the copy to runQuarantines, so that the fetcher goes on with its other partitions.
-func (a *fetchers) queueQuarantine(d *followedPartition, k partition.QuarantineRange) {
+func (a *fetchers) queueQuarantine(d *followedPartition, k replication.QuarantineRange) {
 	d.p.quarantinePending.Store(true)
 	a.mu.Lock()
 	a.mu.toQuarantine[d] = k
 	a.mu.Unlock()
-	tick.Wake(a.quarantineWake)
+	timeutil.Wake(a.quarantineWake)
 }
 
 // runQuarantines copies the records aside that followers are about to drop, until ctx ends.
@@ -141,7 +141,7 @@ func (a *fetchers) runQuarantines(ctx context.Context) {
 		}
 		a.mu.Lock()
 		jobs := a.mu.toQuarantine
-		a.mu.toQuarantine = map[*followedPartition]partition.QuarantineRange{}
+		a.mu.toQuarantine = map[*followedPartition]replication.QuarantineRange{}
 		a.mu.Unlock()
 		for d, k := range jobs {
 			if err := a.quarantineTail(ctx, d, k); err != nil {
@@ -152,7 +152,7 @@ func (a *fetchers) runQuarantines(ctx context.Context) {
 	}
 }
 
-func (a *fetchers) quarantineTail(ctx context.Context, d *followedPartition, k partition.QuarantineRange) error {
+func (a *fetchers) quarantineTail(ctx context.Context, d *followedPartition, k replication.QuarantineRange) error {
 	p, machine := d.p, d.snapshot()
 	if !machine.NeedsQuarantine(k) || !p.isFollowerIn(machine.Epoch) || p.log.End() != k.To {
 		return nil // it was asked for twice
@@ -161,7 +161,7 @@ func (a *fetchers) quarantineTail(ctx context.Context, d *followedPartition, k p
 	if err != nil {
 		return err
 	}
-	if k.Loss != (mark.Loss{}) {
+	if k.Loss != (incomplete.Loss{}) {
 		if err := a.set.reportLoss(p, k.Loss, path); err != nil {
 			return err
 		}
@@ -171,20 +171,20 @@ func (a *fetchers) quarantineTail(ctx context.Context, d *followedPartition, k p
 		a.set.logger.Error("follower has committed records that the leader is missing; saved them to a stray log", "dir", path)
 	}
 	p.quarantinePending.Store(false)
-	d.runEvent(func(f *partition.Follower) { f.MarkQuarantined(k) })
+	d.runEvent(func(f *replication.Follower) { f.MarkQuarantined(k) })
 	return nil
 }
 
 // HasUndismissedHoles reports whether a repair has given up records of the partition within r, and
 // this broker still reports a loss of the partition. The partition's log must be open.
-func (s *Set) HasUndismissedHoles(p *Partition, r mark.Range) bool {
+func (s *Set) HasUndismissedHoles(p *Partition, r incomplete.Range) bool {
 	holes := p.log.Mark().AllHoles()
 	return max(holes.From, r.From) < min(holes.To, r.To) && slices.ContainsFunc(s.dirs.LossReports(),
 		func(l storage.LossReport) bool { return l.Topic == p.Topic() && l.Partition == p.index })
 }
 
 // Holes spans the offsets that repairs have given up; see commitlog.HoleRange.
-func (c Ingester) Holes() mark.Range { return commitlog.HoleRange(c.p.log) }
+func (c Ingester) Holes() incomplete.Range { return commitlog.HoleRange(c.p.log) }
 
 // IsCorrupt reports whether the log has records that are known to be unreadable.
 func (c Ingester) IsCorrupt() bool { return c.p.log.KnownCorruption() != nil }

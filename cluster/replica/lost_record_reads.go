@@ -14,7 +14,7 @@ import (
 // stuckExpiry is longer than the 5 s for which clients pause at most after a failed fetch.
 const stuckExpiry = 10 * time.Second
 
-// stuckReaders is the failing.Owner of a partition's reads of lost records.
+// stuckReaders is the taskhealth.Owner of a partition's reads of lost records.
 type stuckReaders struct{ p *Partition }
 
 func (s stuckReaders) Ended() bool { return s.p.IsRemoved() || s.p.log.Start() > s.p.stuckAt.Load() }
@@ -28,8 +28,8 @@ func (p *Partition) reportLostRead(offset int64, err error) {
 	} else if p.stuckAt.Load() != offset {
 		return
 	}
-	p.env.failures.Report(failing.Task{
-		Kind: failing.LostRecords, Topic: p.Topic(), Partition: p.index, Owner: stuckReaders{p},
-		Grace: failing.FailoverGrace, Expiry: stuckExpiry,
+	p.env.failures.Report(taskhealth.Task{
+		Kind: taskhealth.LostRecords, Topic: p.Topic(), Partition: p.index, Owner: stuckReaders{p},
+		Grace: taskhealth.FailoverGrace, Expiry: stuckExpiry,
 	}, err)
 }

@@ -193,11 +193,11 @@ func (c *collector) collectByReason(out chan<- prometheus.Metric) {
 	counter := func(d *prometheus.Desc, n int64, reason string) {
 		out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n), reason)
 	}
-	for d := partition.LeadershipConfirmed + 1; d < partition.NumUnconfirmedReasons; d++ {
+	for d := replication.LeadershipConfirmed + 1; d < replication.NumUnconfirmedReasons; d++ {
 		counter(c.waits, c.set.env.confirmer.waits[d].Load(), d.String())
 		counter(c.rejections, c.set.env.confirmer.rejections[d].Load(), d.String())
 	}
-	for r := range partition.NumISRChangeReasons {
+	for r := range replication.NumISRChangeReasons {
 		var n int64
 		if q := c.set.changes; q != nil {
 			n = q.changed[r].Load()
@@ -241,8 +241,8 @@ func oneIf(yes bool) int {
 func (s *Set) isrProposalCounts() map[string]int64 {
 	all := map[string]int64{"applied": 0, "refused": 0, "unknown": 0}
 	if q := s.changes; q != nil {
-		all["applied"], all["refused"], all["unknown"] = q.ended[partition.ProposalApplied].Load(), q.ended[partition.ProposalRejected].Load(),
-			q.ended[partition.ProposalUncertain].Load()
+		all["applied"], all["refused"], all["unknown"] = q.ended[replication.ProposalApplied].Load(), q.ended[replication.ProposalRejected].Load(),
+			q.ended[replication.ProposalUncertain].Load()
 	}
 	return all
 }

@@ -15,13 +15,13 @@ import (
 const maxOutOfRangeReads = 256
 
 // outOfRangeReads is sorted, and never changes once it is stored.
-type outOfRangeReads []mark.Range
+type outOfRangeReads []incomplete.Range
 
-func (p *Partition) noteOutOfRangeRead(r mark.Range) {
+func (p *Partition) noteOutOfRangeRead(r incomplete.Range) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	all := p.outOfRangeReads()
-	at, known := slices.BinarySearchFunc(all, r, func(a, b mark.Range) int {
+	at, known := slices.BinarySearchFunc(all, r, func(a, b incomplete.Range) int {
 		return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To))
 	})
 	if !known {

@@ -1,7 +1,7 @@
 // Package replica runs this broker's partitions. Each has a log, a role from the metadata image, a high watermark, and requests
 // that wait for it.
 //
-// Package partition makes the decisions. A leader serves records through one FollowerSession per follower, and a follower copies
+// Package replication makes the decisions. A leader serves records through one FollowerSession per follower, and a follower copies
 // them through one fetcher per leading broker. One session carries all those partitions, and idle ones cost nothing.
 //
 // Lock order: Set, Partition, then FollowerSession, fetcher or commitlog.Log, which take no other lock.
@@ -132,7 +132,7 @@ type Partition struct {
 	held atomic.Bool
 	// quarantinePending is set while records that the leader lacks are still to be set aside.
 	quarantinePending atomic.Bool
-	formerLossEpoch   int32                     // the epoch of the mark.LossPoint in the intact log that this one replaces
+	formerLossEpoch   int32                     // the epoch of the incomplete.LossPoint in the intact log that this one replaces
 	formerEnd         atomic.Pointer[formerEnd] // see loss_confirm.go
 	// reopenable is set if the partition went offline because its log could not be prepared for its
 	// role, which may work later.
@@ -147,9 +147,9 @@ type Partition struct {
 		sync.Mutex
 		commits commitList
 		parked  parkedList
-		lead    *partition.Leader // set while this broker leads and the log can be used
-		peers   []partition.Peer  // the registered brokers among the role's replicas
-		tail    partition.TailState
+		lead    *replication.Leader // set while this broker leads and the log can be used
+		peers   []replication.Peer  // the registered brokers among the role's replicas
+		tail    replication.TailState
 		cursors []*cursor            // one for each follower's session, while this broker leads
 		waits   []*deleteRecordsWait // DeleteRecords requests that wait for the replicas
 
@@ -166,22 +166,22 @@ type env struct {
 	began       time.Time     // the origin of confirmationClock
 	maxLag      time.Duration // replica.lag.time.max.ms
 	fetchWait   time.Duration // replica.fetch.wait.max.ms
-	powerLoss   bool          // see partition.LeaderOptions
+	powerLoss   bool          // see replication.LeaderOptions
 	confirmer   leadershipConfirmer
 	requestSync func(*commitlog.Log)
 	outrunsDisk func(*commitlog.Log) bool // see storage.Dirs.ShouldThrottleCatchUp
 	// propose queues an ISR change without blocking. Partition.proposalDone receives the outcome.
-	propose func(*Partition, *partition.Proposal)
+	propose func(*Partition, *replication.Proposal)
 	// synced is called after each sync of a follower's log, to report the sync to the leader.
 	synced   func(*Partition)
-	failures *failing.Tracker
-	impaired func() *impair.State
+	failures *taskhealth.Tracker
+	impaired func() *impairment.State
 	// following reports whether a follower gets records from its leader.
 	following func(*Partition) bool
 	load      replicationLoad
 	// rackOf returns a broker's rack. If it is nil, clients are not sent to followers.
 	rackOf                           func(metadata.BrokerID) string
-	leaderThrottle, followerThrottle pace.Limiter // outgoing and incoming throttled replication
+	leaderThrottle, followerThrottle ratelimit.Limiter // outgoing and incoming throttled replication
 	reassignmentThrottles            reassignmentThrottles
 	// failed is notified of a partition whose log cannot be used any more.
 	failed  func(*Partition, error)
@@ -267,7 +267,7 @@ func newPartition(o partitionOptions) *Partition {
 		p.savedStart.Store(o.log.Start())
 	}
 	if o.unverified {
-		p.mu.tail = partition.UnverifiedTail()
+		p.mu.tail = replication.UnverifiedTail()
 	}
 	p.role.Store(r)
 	return p
@@ -315,7 +315,7 @@ func (p *Partition) IsRemoved() bool {
 // the registered brokers among the replicas. A state with an older epoch than the current one is
 // ignored. When the leadership changes, all waiting requests end: produces fail with
 // *NotLeaderError, and fetches read again.
-func (p *Partition) ApplyRole(m metadata.Partition, peers ...partition.Peer) {
+func (p *Partition) ApplyRole(m metadata.Partition, peers ...replication.Peer) {
 	p.mu.Lock()
 	old := p.role.Load()
 	if m.LeaderEpoch < old.meta.LeaderEpoch || m.LeaderEpoch == old.meta.LeaderEpoch && m.PartitionEpoch < old.meta.PartitionEpoch ||

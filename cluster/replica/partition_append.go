@@ -14,7 +14,7 @@ import (
 
 // An append writes to the log without the partition's lock, in the leader epoch of the role that it
 // has read. If the leadership has ended meanwhile, the log refuses that epoch. The append then
-// takes the lock to advance the high watermark, which package partition computes from the log ends
+// takes the lock to advance the high watermark, which package replication computes from the log ends
 // of the ISR. A follower's fetch, a sync and a change of the ISR advance it in the same way.
 //
 // All of these go through advanceWatermarkLocked, which queues new records for the followers and

@@ -16,7 +16,7 @@ func (p *Partition) Confirmed() bool {
 		return r.err == nil && r.leads
 	}
 	s, err := p.env.confirmer.check(p, r)
-	return err == nil && s.Reason == partition.LeadershipConfirmed
+	return err == nil && s.Reason == replication.LeadershipConfirmed
 }
 
 // AwaitConfirmed waits until Confirmed is true, or the leadership has ended or expired. That can
@@ -45,7 +45,7 @@ func (p *Partition) awaitConfirmation(r *role, asked time.Time) (confirmed bool)
 			return false
 		}
 		confirmed, pending = p.tryConfirm(r, asked)
-		return pending && p.env.mono().Sub(began) < partition.ConfirmationTimeout
+		return pending && p.env.mono().Sub(began) < replication.ConfirmationTimeout
 	})
 	return confirmed
 }

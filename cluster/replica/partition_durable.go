@@ -86,7 +86,7 @@ func (p *Partition) pollCommitted(ctx context.Context, epoch metadata.LeaderEpoc
 		if err := WaitCommitted(ctx, p, epoch, end); err != nil || done {
 			return err
 		}
-		if !tick.Sleep(ctx.Done(), durablePoll) {
+		if !timeutil.Sleep(ctx.Done(), durablePoll) {
 			return ctx.Err()
 		}
 	}
@@ -97,8 +97,8 @@ type Progress struct {
 	Epoch     metadata.LeaderEpoch // offsets of different epochs cannot be compared
 	End       int64
 	Committed int64 // the high watermark
-	Synced    int64 // on all in-sync replicas; see partition.Leader.SyncedEnd
-	Matched   bool  // see partition.Leader.AllFollowersMatched
+	Synced    int64 // on all in-sync replicas; see replication.Leader.SyncedEnd
+	Matched   bool  // see replication.Leader.AllFollowersMatched
 }
 
 // LeaderProgress returns the progress of a partition that this broker leads.

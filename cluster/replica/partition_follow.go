@@ -10,8 +10,8 @@ import (
 )
 
 // logState returns the input of the follower's state machine. It takes no lock and does not load the log.
-func (p *Partition) logState() partition.LogState {
-	return partition.LogState{
+func (p *Partition) logState() replication.LogState {
+	return replication.LogState{
 		Start: p.log.Start(), End: p.log.End(), HighWatermark: p.log.HighWatermark(),
 		LastEpoch:      metadata.LeaderEpoch(p.log.LastEpoch()),
 		Eligible:       isInISROrELR(&p.role.Load().meta, p.env.self),
@@ -22,21 +22,21 @@ func (p *Partition) logState() partition.LogState {
 	}
 }
 
-func (p *Partition) followerView(im *metadata.Image) partition.View {
+func (p *Partition) followerView(im *metadata.Image) replication.View {
 	m := &p.role.Load().meta
-	v := partition.ViewOf(m)
+	v := replication.ViewOf(m)
 	v.MinInsync = int(p.Settings().Topic.Replication.MinInsyncReplicas)
-	v.OftenTrimmed = partition.OftenTrimmed(im, p.Topic(), m)
+	v.OftenTrimmed = replication.OftenTrimmed(im, p.Topic(), m)
 	return v
 }
 
 // begin calls Follower.Prepare, unless the leader epoch is over.
-func (d *followedPartition) begin() partition.Action {
-	p, a := d.p, partition.Action{Kind: partition.Ignore}
+func (d *followedPartition) begin() replication.Action {
+	p, a := d.p, replication.Action{Kind: replication.Ignore}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.isFollowerIn(d.machine.Epoch) {
-		d.runEvent(func(f *partition.Follower) { a = f.Prepare(p.logState(), &p.mu.tail) })
+		d.runEvent(func(f *replication.Follower) { a = f.Prepare(p.logState(), &p.mu.tail) })
 	}
 	return a
 }
@@ -51,9 +51,9 @@ func (p *Partition) ensureLogLoaded() error {
 	return err
 }
 
-func (p *Partition) endOf(epoch metadata.LeaderEpoch) partition.EpochEnd {
+func (p *Partition) endOf(epoch metadata.LeaderEpoch) replication.EpochEnd {
 	e := p.log.EndOffsetForEpoch(int32(epoch))
-	return partition.EpochEnd{Epoch: metadata.LeaderEpoch(e.Epoch), End: e.End}
+	return replication.EpochEnd{Epoch: metadata.LeaderEpoch(e.Epoch), End: e.End}
 }
 
 // isFollowerIn reports whether this broker is a follower in the given leader epoch.
@@ -64,7 +64,7 @@ func (p *Partition) isFollowerIn(epoch metadata.LeaderEpoch) bool {
 
 // adoptLeaderOffsets applies the leader's high watermark and log start after the follower has
 // appended the given number of bytes, and wakes the consumers that read from this follower.
-func (p *Partition) adoptLeaderOffsets(f *partition.Follower, a partition.Action, bytes int) error {
+func (p *Partition) adoptLeaderOffsets(f *replication.Follower, a replication.Action, bytes int) error {
 	p.mu.Lock()
 	if !p.isFollowerIn(f.Epoch) {
 		p.mu.Unlock()
@@ -103,7 +103,7 @@ func (p *Partition) syncToJoinLocked() {
 	if r.err != nil || slices.Contains(r.meta.ISR, self) || p.log.SyncedEnd() >= p.log.End() {
 		return
 	}
-	if slices.ContainsFunc(p.mu.peers, func(q partition.Peer) bool { return q.Broker == self && q.MayJoinISR }) {
+	if slices.ContainsFunc(p.mu.peers, func(q replication.Peer) bool { return q.Broker == self && q.MayJoinISR }) {
 		p.env.requestSync(p.log)
 	}
 }

@@ -10,15 +10,15 @@ import (
 )
 
 // viewLocked builds the state machine's view from the partition's metadata.
-func (p *Partition) viewLocked() partition.View {
-	v := partition.ViewOf(&p.role.Load().meta)
+func (p *Partition) viewLocked() replication.View {
+	v := replication.ViewOf(&p.role.Load().meta)
 	v.Peers, v.MinInsync = p.mu.peers, int(p.Settings().Topic.Replication.MinInsyncReplicas)
 	return v
 }
 
 // updateLeaderLocked creates, updates or drops the leader state machine, according to the role.
 // Pass the result to queueProposal after unlocking.
-func (p *Partition) updateLeaderLocked(r *role, leadershipChanged bool) *partition.Proposal {
+func (p *Partition) updateLeaderLocked(r *role, leadershipChanged bool) *replication.Proposal {
 	if !r.leads || r.err != nil {
 		p.mu.lead = nil
 		return nil
@@ -28,8 +28,8 @@ func (p *Partition) updateLeaderLocked(r *role, leadershipChanged bool) *partiti
 		return p.mu.lead.Update(p.viewLocked(), now).Propose
 	}
 	end := p.log.End()
-	lead, effects := partition.NewLeader(partition.LeaderOptions{
-		Self: partition.Member{Broker: p.env.self, Incarnation: p.env.incarnation()}, View: p.viewLocked(),
+	lead, effects := replication.NewLeader(replication.LeaderOptions{
+		Self: replication.Member{Broker: p.env.self, Incarnation: p.env.incarnation()}, View: p.viewLocked(),
 		End: end, Committable: p.endForHighWatermark(end), HighWatermark: p.log.HighWatermark(), MaxLag: p.env.maxLag, Now: now,
 		FetchWait: p.env.fetchWait, Tail: &p.mu.tail, LastEpoch: metadata.LeaderEpoch(p.log.LastEpoch()),
 		Impaired: p.env.impaired, PowerLoss: p.env.powerLoss,
@@ -40,24 +40,24 @@ func (p *Partition) updateLeaderLocked(r *role, leadershipChanged bool) *partiti
 
 // settingsChanged applies new topic settings. min.insync.replicas may differ, and turning fsync off may commit unsynced records.
 func (p *Partition) settingsChanged() {
-	p.runLeaderEvent(func(l *partition.Leader, now time.Time) partition.Effects {
+	p.runLeaderEvent(func(l *replication.Leader, now time.Time) replication.Effects {
 		return l.Update(p.viewLocked(), now)
 	})
 }
 
 // checkLaggingFollowers lets the leader check for followers that have fallen behind.
 func (p *Partition) checkLaggingFollowers() {
-	p.runLeaderEvent((*partition.Leader).Tick)
+	p.runLeaderEvent((*replication.Leader).Tick)
 }
 
 // proposalDone gives the outcome of a proposed ISR change to the leader's state machine.
-func (p *Partition) proposalDone(c *partition.Proposal, o partition.ProposalOutcome) {
-	p.runLeaderEvent(func(l *partition.Leader, now time.Time) partition.Effects { return l.ProposalDone(c, o, now) })
+func (p *Partition) proposalDone(c *replication.Proposal, o replication.ProposalOutcome) {
+	p.runLeaderEvent(func(l *replication.Leader, now time.Time) replication.Effects { return l.ProposalDone(c, o, now) })
 }
 
 // runLeaderEvent runs one event of the leader's state machine, if this broker leads, and executes
 // its effects.
-func (p *Partition) runLeaderEvent(event func(*partition.Leader, time.Time) partition.Effects) {
+func (p *Partition) runLeaderEvent(event func(*replication.Leader, time.Time) replication.Effects) {
 	p.mu.Lock()
 	if p.mu.lead == nil {
 		p.mu.Unlock()
@@ -75,7 +75,7 @@ func (p *Partition) runLeaderEvent(event func(*partition.Leader, time.Time) part
 }
 
 // queueProposal queues an ISR change for the controller. It does nothing if c is nil.
-func (p *Partition) queueProposal(c *partition.Proposal) {
+func (p *Partition) queueProposal(c *replication.Proposal) {
 	if c != nil && p.env.propose != nil {
 		p.env.propose(p, c)
 	}
@@ -88,12 +88,12 @@ func BrokerEpoch(incarnation uuid.UUID) int64 {
 
 // fetchPosition is a follower's fetch of one partition.
 type fetchPosition struct {
-	partition.FetchRequest
+	replication.FetchRequest
 	maxBytes      int32
 	logStart      int64 // the follower's log start offset
 	syncedEnd     int64 // how far the follower has synced its log; -1: not reported
 	highWatermark int64 // as far as the follower knows
-	grant         partition.SendGrant
+	grant         replication.SendGrant
 	agreedStart   int64
 }
 
@@ -131,20 +131,20 @@ func (p *Partition) handleFetch(c *cursor, q fetchPosition) error {
 // result proven is true if the logs are known to match without loading the leader's, which is the
 // usual case: the follower's last batch is of the current epoch, or both logs end at the same
 // offset and epoch.
-func (p *Partition) matchFollowerLog(r *role, q partition.FetchRequest) (matched bool, end partition.EpochEnd) {
+func (p *Partition) matchFollowerLog(r *role, q replication.FetchRequest) (matched bool, end replication.EpochEnd) {
 	logEnd := p.log.End()
 	if q.LastEpoch == r.meta.LeaderEpoch && q.From <= logEnd ||
 		q.From == logEnd && int32(q.LastEpoch) == p.log.LastEpoch() && q.LastEpoch >= 0 {
-		return true, partition.EpochEnd{Epoch: q.LastEpoch, End: logEnd}
+		return true, replication.EpochEnd{Epoch: q.LastEpoch, End: logEnd}
 	}
 	if q.LastEpoch < 0 { // an empty log, usually
-		return false, partition.EpochEnd{Epoch: -1, End: -1}
+		return false, replication.EpochEnd{Epoch: -1, End: -1}
 	}
 	return false, p.endOf(q.LastEpoch)
 }
 
 // handleFetchIn handles the fetch under role r. It returns false if the role has changed.
-func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, matched bool, epochEnd partition.EpochEnd) (done bool, err error) {
+func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, matched bool, epochEnd replication.EpochEnd) (done bool, err error) {
 	decision := c.checkLogStart(r, q)
 	p.mu.Lock()
 	if p.role.Load() != r || p.mu.lead == nil {
@@ -155,7 +155,7 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, matched b
 		p.mu.Unlock()
 		return true, nil
 	}
-	m := partition.Member{Broker: c.session.follower.Broker}
+	m := replication.Member{Broker: c.session.follower.Broker}
 	if m.Incarnation, err = p.checkIncarnationLocked(c.session.follower); err != nil {
 		p.mu.Unlock()
 		return false, err
@@ -164,25 +164,25 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, matched b
 	p.confirmedUntil.Store(0)
 	appended, start, localStart, end := p.appended.Load(), p.log.Start(), p.log.LocalStart(), p.log.End()
 	p.mu.lead.Appended(end, p.endForHighWatermark(end))
-	c.maxBytes, c.awaitsFetch, c.resp = q.maxBytes, false, partition.FetchResponse{}
+	c.maxBytes, c.awaitsFetch, c.resp = q.maxBytes, false, replication.FetchResponse{}
 	if q.From == end {
 		c.sentUpTo = appended
 	}
 	if !p.log.Mark().LossPoint.Holes.Empty() {
 		c.sentHW = -1 // answer even without news: the follower may have put the last response off to keep records
 	}
-	f := partition.Fetch{Member: m, End: q.From, Committable: q.From, LogStart: q.logStart, HighWatermark: q.highWatermark, Session: c.session}
+	f := replication.Fetch{Member: m, End: q.From, Committable: q.From, LogStart: q.logStart, HighWatermark: q.highWatermark, Session: c.session}
 	f.LeaderSynced = p.log.SyncedEnd()
 	f.Synced = q.syncedEnd
 	if p.Settings().Log.Fsync {
 		f.Committable = q.syncedEnd
 	}
-	var effects partition.Effects
+	var effects replication.Effects
 	now := p.env.mono()
 	if !matched || q.From < localStart || p.mu.lead.MustDropUncommitted(f, q.FetchRequest) {
-		c.resp, effects = p.mu.lead.ValidateFetch(f, q.FetchRequest, partition.LeaderLog{
+		c.resp, effects = p.mu.lead.ValidateFetch(f, q.FetchRequest, replication.LeaderLog{
 			Start: start, LocalStart: localStart, End: end,
-			EndOf:   func(metadata.LeaderEpoch) partition.EpochEnd { return epochEnd },
+			EndOf:   func(metadata.LeaderEpoch) replication.EpochEnd { return epochEnd },
 			EpochAt: p.EpochAt, // handleFetch has loaded the log if this is needed
 		}, now)
 		if p.mu.lead.Verifying(now) {
@@ -190,9 +190,9 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, matched b
 		}
 	}
 	switch {
-	case c.resp.Failure != partition.NoFailure || c.resp.Diverging != nil:
+	case c.resp.Failure != replication.NoFailure || c.resp.Diverging != nil:
 	case decision.Wait:
-		c.resp.Failure = partition.LeaderUnavailable
+		c.resp.Failure = replication.LeaderUnavailable
 	case decision.MustRebuild:
 		c.resp.MustRebuild, c.sentHW = true, -1 // answer even without news
 	default:

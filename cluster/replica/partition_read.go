@@ -219,7 +219,7 @@ func (p *Partition) outOfRangeError(r *role, q ReadRequest, end int64) error {
 		return r.unconfirmedError()
 	}
 	if start := p.log.Start(); 0 <= q.From && q.From < start {
-		p.noteOutOfRangeRead(mark.Range{From: q.From, To: start})
+		p.noteOutOfRangeRead(incomplete.Range{From: q.From, To: start})
 	}
 	return &commitlog.OffsetRangeError{Offset: q.From, Start: p.log.Start(), End: end}
 }
@@ -237,7 +237,7 @@ func (p *Partition) preferredReadReplica(from int64, rack string) (metadata.Brok
 	if p.mu.lead == nil {
 		return 0, false
 	}
-	best := partition.ReplicaState{End: -1}
+	best := replication.ReplicaState{End: -1}
 	for _, f := range p.mu.lead.Replicas() {
 		if f.InISR && f.End >= from && f.LogStart <= from && f.End > best.End && p.env.rackOf(f.Broker) == rack {
 			best = f
@@ -341,8 +341,8 @@ func (p *Partition) handleReadError(err error) error {
 		err = p.offlineError(err)
 		p.fail(err)
 	case errors.As(err, new(syscall.Errno)): // only one file is affected, and the client retries
-		p.env.failures.Report(failing.Task{
-			Kind: failing.Reads, Topic: p.Topic(), Partition: p.index, Grace: failing.FailoverGrace, Expiry: failing.RetryExpiry,
+		p.env.failures.Report(taskhealth.Task{
+			Kind: taskhealth.Reads, Topic: p.Topic(), Partition: p.index, Grace: taskhealth.FailoverGrace, Expiry: taskhealth.RetryExpiry,
 		}, err)
 	}
 	return err

@@ -78,10 +78,10 @@ func (pausedLease) Resumed() time.Time { return testTime }
 func TestIdleReaderNeedsAConfirmedLeader(t *testing.T) {
 	ids := []metadata.BrokerID{1, 2, 3}
 	three := metadata.Partition{Replicas: ids, ISR: ids, Leader: 1, LeaderEpoch: 6}
-	var peers []partition.Peer
+	var peers []replication.Peer
 	for _, id := range ids {
-		m := partition.Member{Broker: id, Incarnation: uuid.UUID{byte(id)}}
-		peers = append(peers, partition.Peer{Member: m, MayJoinISR: true})
+		m := replication.Member{Broker: id, Incarnation: uuid.UUID{byte(id)}}
+		peers = append(peers, replication.Peer{Member: m, MayJoinISR: true})
 	}
 	pass := func(b *testPartition, d time.Duration) {
 		now := b.env.mono().Add(d)

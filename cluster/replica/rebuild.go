@@ -16,7 +16,7 @@ import (
 
 // Compaction eventually removes tombstones and transaction markers. A follower that was away for
 // that long would keep a deleted key or an open transaction for ever, so it copies its whole log
-// again. partition.CompactionRemovals says how it notices that.
+// again. replication.CompactionRemovals says how it notices that.
 //
 // The fetcher only reports such a follower and backs off, because it serves other partitions too.
 // The loop in failed_replicas.go then replaces the log with an empty one. A replica that may still be
@@ -25,7 +25,7 @@ import (
 
 // readWithRemovals calls readForFollower, and adds the state of the log's removed tombstones and
 // markers that matches the records read.
-func (c *cursor) readWithRemovals(lane partition.Lane, maxBytes int) (FollowerRead, bool) {
+func (c *cursor) readWithRemovals(lane replication.Lane, maxBytes int) (FollowerRead, bool) {
 	if c.p.log == nil {
 		return c.p.readForFollower(c, lane, maxBytes)
 	}
@@ -59,7 +59,7 @@ func (p *Partition) retainTombstones() {
 // queueRebuild queues a follower whose log must be copied again for Set.rebuildQueued.
 func (a *fetchers) queueRebuild(d *followedPartition) {
 	a.addToRebuildQueue(d)
-	tick.Wake(a.set.failureWake)
+	timeutil.Wake(a.set.failureWake)
 }
 
 func (a *fetchers) addToRebuildQueue(d *followedPartition) {
@@ -98,12 +98,12 @@ func (s *Set) rebuildFollower(ctx context.Context, d *followedPartition) (mustRe
 	if !p.isFollowerIn(d.machine.Epoch) {
 		return false
 	}
-	var action partition.Action
+	var action replication.Action
 	var awaitsRebuild bool
-	d.runEvent(func(f *partition.Follower) {
-		action, awaitsRebuild = f.CheckRebuild(p.logState(), time.Now()), f.Phase() == partition.AwaitingRebuild
+	d.runEvent(func(f *replication.Follower) {
+		action, awaitsRebuild = f.CheckRebuild(p.logState(), time.Now()), f.Phase() == replication.AwaitingRebuild
 	})
-	if action.Kind != partition.Rebuild {
+	if action.Kind != replication.Rebuild {
 		if awaitsRebuild {
 			s.fetchers.addToRebuildQueue(d)
 		}
@@ -134,6 +134,6 @@ func (s *Set) rebuildLog(ctx context.Context, p *Partition) {
 // openEmptyLog begins an empty log in place of one that was set aside. The caller holds Set.applying.
 func (s *Set) openEmptyLog(ctx context.Context, p *Partition) {
 	r := p.openRequest()
-	r.New, r.MarkIfCreated = true, mark.Rebuilding
+	r.New, r.MarkIfCreated = true, incomplete.Rebuilding
 	_ = s.openLogs(ctx, s.Image(), []storage.OpenRequest{r}, true) // it fails only when ctx ends
 }

@@ -71,9 +71,9 @@ func TestOldLogOfRebuildIsKeptOnlyIfItMayBeTheLastCopy(t *testing.T) {
 		"a deleted topic":            {deletesTopic: true},
 	} {
 		s, p := tenRecords(t, map[string]string{"unclean.leader.election.enable": fmt.Sprint(c.unclean)}, 2, 1)
-		err := s.inheritLossPoint(p, mark.LossPoint{Epoch: 3})
+		err := s.inheritLossPoint(p, incomplete.LossPoint{Epoch: 3})
 		s.rebuildLog(t.Context(), p)
-		if err := errors.Join(err, s.inheritLossPoint(s.get("t", 0), mark.LossPoint{Epoch: c.inherits})); err != nil {
+		if err := errors.Join(err, s.inheritLossPoint(s.get("t", 0), incomplete.LossPoint{Epoch: c.inherits})); err != nil {
 			t.Fatal(err)
 		}
 		if c.deletesTopic {

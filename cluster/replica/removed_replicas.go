@@ -22,7 +22,7 @@ type RemovedReplicas struct {
 	mu   struct {
 		sync.Mutex
 		deleted    map[uuid.UUID]bool
-		reassigned map[metadata.PartitionID]partition.ReassignmentKind
+		reassigned map[metadata.PartitionID]replication.ReassignmentKind
 		// current is set once the broker has caught up with the metadata log. From then on the Set
 		// itself sees each replica that is moved or deleted.
 		current bool
@@ -31,11 +31,11 @@ type RemovedReplicas struct {
 
 // reassignmentKindOf judges a change that takes a replica from self. The unfinished copy of a cancelled
 // move is not worth keeping.
-func reassignmentKindOf(self metadata.BrokerID, before, after *metadata.Partition) partition.ReassignmentKind {
+func reassignmentKindOf(self metadata.BrokerID, before, after *metadata.Partition) replication.ReassignmentKind {
 	if leavesUncheckedReplica(before, after) && hadReplica(before, self) {
-		return partition.ReassignedUnchecked
+		return replication.ReassignedUnchecked
 	}
-	return partition.Reassigned
+	return replication.Reassigned
 }
 
 func leavesUncheckedReplica(before, after *metadata.Partition) bool {
@@ -50,7 +50,7 @@ func hadReplica(m *metadata.Partition, id metadata.BrokerID) bool {
 // NewRemovedReplicas returns an empty RemovedReplicas for the broker self.
 func NewRemovedReplicas(self metadata.BrokerID) *RemovedReplicas {
 	d := &RemovedReplicas{self: self}
-	d.mu.deleted, d.mu.reassigned = map[uuid.UUID]bool{}, map[metadata.PartitionID]partition.ReassignmentKind{}
+	d.mu.deleted, d.mu.reassigned = map[uuid.UUID]bool{}, map[metadata.PartitionID]replication.ReassignmentKind{}
 	return d
 }
 
@@ -81,7 +81,7 @@ func (d *RemovedReplicas) markCaughtUp() {
 	d.mu.current = true
 }
 
-func (d *RemovedReplicas) addReassigned(id metadata.PartitionID, how partition.ReassignmentKind) {
+func (d *RemovedReplicas) addReassigned(id metadata.PartitionID, how replication.ReassignmentKind) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.mu.reassigned[id] = how
@@ -93,7 +93,7 @@ func (d *RemovedReplicas) addDeleted(topic uuid.UUID) {
 	d.mu.deleted[topic] = true
 }
 
-func (d *RemovedReplicas) reassignedOrDeleted(id metadata.PartitionID) (how partition.ReassignmentKind, deleted bool) {
+func (d *RemovedReplicas) reassignedOrDeleted(id metadata.PartitionID) (how replication.ReassignmentKind, deleted bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.mu.reassigned[id], d.mu.deleted[id.Topic]

@@ -62,7 +62,7 @@ func (s *Set) CompareWithLeader(ctx context.Context, l *commitlog.Log, mine comm
 		}
 		return
 	}
-	if !tick.Sleep(ctx.Done(), recheckDelay) {
+	if !timeutil.Sleep(ctx.Done(), recheckDelay) {
 		return
 	}
 	mine, err := l.Checksum(ctx, mine.From, mine.To)

@@ -87,7 +87,7 @@ func (t *CompactedComparer) enabled() bool { return t.o.Send != nil && t.o.Bytes
 // runComparisons checks each partition once per interval and once after each change of leader,
 // until ctx ends.
 func (t *CompactedComparer) runComparisons(ctx context.Context) {
-	for t.enabled() && tick.Sleep(ctx.Done(), max(time.Second, min(comparisonCheckInterval, t.o.Interval))) {
+	for t.enabled() && timeutil.Sleep(ctx.Done(), max(time.Second, min(comparisonCheckInterval, t.o.Interval))) {
 		next := map[*Partition]comparison{}
 		for _, p := range slices.Collect(t.set.partitions) {
 			if c, ok := t.compareIfDue(ctx, p); ok {
@@ -126,7 +126,7 @@ func (t *CompactedComparer) compareIfDue(ctx context.Context, p *Partition) (com
 		return next, true
 	} else if err != nil { // a failed attempt may have read the whole log too
 		t.set.logger.Debug("compacted log is not compared yet", "topic", p.Topic(), "partition", p.Index(), "err", err)
-		next.interval = tick.Backoff{First: min(comparisonCheckInterval, t.o.Interval), Max: t.o.Interval}.Delay(last.failures)
+		next.interval = timeutil.Backoff{First: min(comparisonCheckInterval, t.o.Interval), Max: t.o.Interval}.Delay(last.failures)
 		next.failures, next.round = last.failures+1, last.round
 		return next, true
 	}
@@ -159,7 +159,7 @@ func (t *CompactedComparer) compareFittingPart(ctx context.Context, p *Partition
 	for try := uint32(0); ; try++ {
 		d, err := t.comparePart(ctx, p, m, part)
 		if d != nil {
-			tick.Sleep(ctx.Done(), recheckDelay)
+			timeutil.Sleep(ctx.Done(), recheckDelay)
 			d, err = t.comparePart(ctx, p, m, part)
 		}
 		if !errors.Is(err, errTooManyKeys) || try == maxPartTries {
@@ -250,7 +250,7 @@ func missesMarker(a, b commitlog.CommitState, from int64) bool {
 func (p *Partition) progressAfterMarkerWait(ctx context.Context, mine, theirs commitlog.CommitState) commitlog.CommitState {
 	for range 20 {
 		behind := mine.FirstUnstable >= 0 && mine.FirstUnstable < theirs.Stable && mine.HighWatermark < theirs.HighWatermark
-		if !behind || !tick.Sleep(ctx.Done(), recheckDelay/20) {
+		if !behind || !timeutil.Sleep(ctx.Done(), recheckDelay/20) {
 			break
 		}
 		mine = commitlog.CurrentCommitState(p.log)
@@ -261,7 +261,7 @@ func (p *Partition) progressAfterMarkerWait(ctx context.Context, mine, theirs co
 // askLeaderChecksum sends a request to the leader, and repeats it for as long as the answer is
 // KeyChecksumPending.
 func (t *CompactedComparer) askLeaderChecksum(ctx context.Context, leader metadata.BrokerID, q KeyChecksumRequest) (KeyChecksumResponse, error) {
-	backoff := tick.Backoff{First: minBackoff, Max: time.Second}
+	backoff := timeutil.Backoff{First: minBackoff, Max: time.Second}
 	for n := 0; ; n++ {
 		call, cancel := context.WithTimeout(ctx, compareTimeout)
 		a, err := t.o.Send(call, leader, q)
@@ -269,7 +269,7 @@ func (t *CompactedComparer) askLeaderChecksum(ctx context.Context, leader metada
 		if err != nil || a.Outcome != KeyChecksumPending {
 			return a, err
 		}
-		if !tick.Sleep(ctx.Done(), backoff.Delay(n)) {
+		if !timeutil.Sleep(ctx.Done(), backoff.Delay(n)) {
 			return a, ctx.Err()
 		}
 	}
@@ -277,7 +277,7 @@ func (t *CompactedComparer) askLeaderChecksum(ctx context.Context, leader metada
 
 // throttle keeps one read of a log as slow as the scrubber, and ends it with ctx.
 func (t *CompactedComparer) throttle(ctx context.Context) func(bytes int64) error {
-	pacer := pace.Limiter{Slack: tick.BaseInterval}
+	pacer := ratelimit.Limiter{Slack: timeutil.BaseInterval}
 	pacer.SetRate(float64(t.o.BytesPerSecond))
 	return func(bytes int64) error { return cmp.Or(ctx.Err(), pacer.Wait(ctx, bytes)) }
 }

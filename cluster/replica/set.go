@@ -37,10 +37,10 @@ type Options struct {
 	Static   map[string]string // the broker's settings from file, flags and environment
 	// MaxProducers raises commitlog.Config.MaxProducers above its default.
 	MaxProducers int
-	PeerDefaults agree.DefaultsSource // the other brokers' defaults
+	PeerDefaults expiry.DefaultsSource // the other brokers' defaults
 	Subscribe    func() Subscription
 	Logger       *slog.Logger
-	Failures     *failing.Tracker
+	Failures     *taskhealth.Tracker
 	Registry     prometheus.Registerer // nil: metrics are not registered
 	// SyncedBefore has the topics that the previous run stored with SaveSynced, which replaces them
 	// durably; see package durability. If SaveSynced is nil, nothing is stored.
@@ -64,7 +64,7 @@ type Options struct {
 	// TakeOver replaces leaders that lack records: cluster.Cluster.TakeOver.
 	TakeOver func(context.Context, map[controller.TopicPartition]metadata.LeaderEpoch) error
 	// Impaired returns the controller's verdict on brokers and links. With nil, all is well.
-	Impaired func() *impair.State
+	Impaired func() *impairment.State
 	// AlterIngests proposes the metadata changes that the leaders of copying partitions need. A
 	// single broker needs it too: if it is nil, no copy can end.
 	AlterIngests func(context.Context, metadata.AlterIngest) error
@@ -74,9 +74,9 @@ type Options struct {
 	// replicas are not compared.
 	LeaderChecksum func(context.Context, metadata.BrokerID, ChecksumRequest) (commitlog.RangeChecksum, error)
 	// SampleOf calls a leader's Set.Sample. If it is nil, only leader epochs are compared.
-	SampleOf func(context.Context, metadata.BrokerID, SampleRequest) (partition.LogSample, error)
+	SampleOf func(context.Context, metadata.BrokerID, SampleRequest) (replication.LogSample, error)
 	// FormerLogEndOf calls a broker's Set.FormerLogEnd. It is nil if there is no other broker.
-	FormerLogEndOf func(context.Context, metadata.BrokerID, FormerEndRequest) (partition.EpochEnd, error)
+	FormerLogEndOf func(context.Context, metadata.BrokerID, FormerEndRequest) (replication.EpochEnd, error)
 	// CheckStrayCoverage asks a leader whether the in-sync replicas have all records of a stray log; see
 	// Set.CheckStrayCoverage. It is nil if there is no other broker.
 	CheckStrayCoverage func(context.Context, metadata.BrokerID, StrayCoverageRequest) (StrayCoverage, error)
@@ -118,7 +118,7 @@ type Set struct {
 
 	maxProducers int
 
-	peerDefaults    agree.DefaultsSource
+	peerDefaults    expiry.DefaultsSource
 	sub             func() Subscription
 	ownsStore       func() bool
 	logger          *slog.Logger
@@ -141,7 +141,7 @@ type Set struct {
 	leaveISR       func(context.Context, []controller.TopicPartition) error
 	takeOver       func(context.Context, map[controller.TopicPartition]metadata.LeaderEpoch) error
 	leaderChecksum func(context.Context, metadata.BrokerID, ChecksumRequest) (commitlog.RangeChecksum, error)
-	sampleOf       func(context.Context, metadata.BrokerID, SampleRequest) (partition.LogSample, error)
+	sampleOf       func(context.Context, metadata.BrokerID, SampleRequest) (replication.LogSample, error)
 	strays         strayCleaner
 	failureWake    chan struct{}        // wakes the resign loop when a log fails
 	serves         atomic.Bool          // at the last check, some leadership was confirmed
@@ -187,8 +187,8 @@ func (s *Set) initReplication(o Options) {
 		o.Incarnation = func() uuid.UUID { return uuid.UUID{} }
 	}
 	if o.Impaired == nil {
-		well := &impair.State{}
-		o.Impaired = func() *impair.State { return well }
+		well := &impairment.State{}
+		o.Impaired = func() *impairment.State { return well }
 	}
 	setDefault(&o.MaxLag, 30*time.Second)
 	o.Fetch.setDefaults()
@@ -217,7 +217,7 @@ func (s *Set) initReplication(o Options) {
 	s.sessions.mu.byBroker = map[metadata.BrokerID]*FollowerSession{}
 	s.fetchers = &fetchers{set: s, settings: o.Fetch, dial: o.Dial, more: make(chan struct{}, 1)}
 	s.fetchers.mu.bySource = map[metadata.BrokerID]*fetcher{}
-	s.fetchers.quarantineWake, s.fetchers.mu.toQuarantine = make(chan struct{}, 1), map[*followedPartition]partition.QuarantineRange{}
+	s.fetchers.quarantineWake, s.fetchers.mu.toQuarantine = make(chan struct{}, 1), map[*followedPartition]replication.QuarantineRange{}
 	s.fetchers.mu.of = map[*Partition]*followedPartition{}
 	s.env.synced, s.env.following = s.fetchers.reportSync, s.fetchers.isFollowing
 	s.env.failed = s.onPartitionFailed

@@ -19,10 +19,10 @@ import (
 // what recovery finds decides whether the broker stays in its ISRs. Apply reports the logs that cannot be opened.
 func (s *Set) Recover(ctx context.Context, im *metadata.Image) error {
 	s.retainFound(im)
-	var ifMissing mark.Causes
+	var ifMissing incomplete.Causes
 	if b, known := im.Broker(s.self); known && !slices.Contains(s.dirs.RunHistory().KnownRuns, b.Incarnation) ||
 		!known && len(im.Brokers()) > 0 { // a broker that was removed may have left replicas
-		ifMissing = mark.NewDisk
+		ifMissing = incomplete.NewDisk
 	}
 	var requests []storage.OpenRequest
 	for t := range im.Topics() {
@@ -98,9 +98,9 @@ func (s *Set) Apply(ctx context.Context, im *metadata.Image, delta metadata.Delt
 	}
 	s.publish(im)
 	if s.dirs.HasPreRebuildLogs() {
-		tick.Wake(s.strays.more)
+		timeutil.Wake(s.strays.more)
 	}
-	tick.Wake(s.lossConfirm.more)
+	timeutil.Wake(s.lossConfirm.more)
 	return nil
 }
 
@@ -128,7 +128,7 @@ func (s *Set) assignRole(p *Partition, im *metadata.Image, m metadata.Partition)
 		}
 	}
 	if p.isBroken() {
-		tick.Wake(s.failureWake)
+		timeutil.Wake(s.failureWake)
 	}
 	switch {
 	case r.leads && old.leads: // it led before, so no fetcher has it
@@ -233,7 +233,7 @@ func sameEpochs(a, b *metadata.Partition) bool {
 }
 
 // openLogs opens logs, many at a time. Each partition takes its role as soon as its log is open. If
-// unverified is set, the logs may lack records at their end; see partition.TailState.
+// unverified is set, the logs may lack records at their end; see replication.TailState.
 func (s *Set) openLogs(ctx context.Context, im *metadata.Image, requests []storage.OpenRequest, unverified bool) error {
 	if len(requests) == 0 {
 		return nil
@@ -279,7 +279,7 @@ func (s *Set) openLogs(ctx context.Context, im *metadata.Image, requests []stora
 		s.assignRole(p, im, m.Partitions[tp.Partition])
 		p.publish(s.fetchers)
 		if p.isBroken() {
-			tick.Wake(s.failureWake)
+			timeutil.Wake(s.failureWake)
 		}
 	})
 }
@@ -309,13 +309,13 @@ func (s *Set) removeReassignedReplica(im *metadata.Image, t *topic, index int32,
 		return
 	}
 	how := reassignmentKindOf(s.self, &p.role.Load().meta, &m)
-	if how == partition.Reassigned && !s.fencedIn(im) && !s.fencedIn(s.Image()) {
+	if how == replication.Reassigned && !s.fencedIn(im) && !s.fencedIn(s.Image()) {
 		s.stopAndRemoveLog(p, why, s.dirs.Delete)
 		return
 	}
 	s.strays.removed.addReassigned(partitionID(t.id, index), how)
 	s.stopAndRemoveLog(p, why, func(tp files.TopicPartition) error { return s.dirs.Quarantine(tp) })
-	tick.Wake(s.strays.more)
+	timeutil.Wake(s.strays.more)
 }
 
 func (s *Set) fencedIn(im *metadata.Image) bool {

@@ -12,7 +12,7 @@ import (
 type peerLists struct {
 	mu      sync.Mutex
 	brokers []*metadata.Broker // the registered brokers when the lists were made
-	lists   map[[usualReplicas]metadata.BrokerID][]partition.Peer
+	lists   map[[usualReplicas]metadata.BrokerID][]replication.Peer
 }
 
 const (
@@ -21,7 +21,7 @@ const (
 )
 
 // peersOf returns the registered brokers among the replicas. The caller must not modify the result.
-func (l *peerLists) peersOf(im *metadata.Image, replicas []metadata.BrokerID) []partition.Peer {
+func (l *peerLists) peersOf(im *metadata.Image, replicas []metadata.BrokerID) []replication.Peer {
 	key := [usualReplicas]metadata.BrokerID{-1, -1, -1, -1}
 	if copy(key[:], replicas) < len(replicas) {
 		return peers(im, replicas)
@@ -29,7 +29,7 @@ func (l *peerLists) peersOf(im *metadata.Image, replicas []metadata.BrokerID) []
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.lists == nil || len(l.lists) == maxPeerLists || !slices.Equal(l.brokers, im.Brokers()) {
-		l.brokers, l.lists = im.Brokers(), map[[usualReplicas]metadata.BrokerID][]partition.Peer{}
+		l.brokers, l.lists = im.Brokers(), map[[usualReplicas]metadata.BrokerID][]replication.Peer{}
 	}
 	list, ok := l.lists[key]
 	if !ok {
@@ -39,11 +39,11 @@ func (l *peerLists) peersOf(im *metadata.Image, replicas []metadata.BrokerID) []
 	return list
 }
 
-func peers(im *metadata.Image, replicas []metadata.BrokerID) []partition.Peer {
-	list := make([]partition.Peer, 0, len(replicas))
+func peers(im *metadata.Image, replicas []metadata.BrokerID) []replication.Peer {
+	list := make([]replication.Peer, 0, len(replicas))
 	for _, id := range replicas {
 		if b, ok := im.Broker(id); ok {
-			list = append(list, partition.Peer{
+			list = append(list, replication.Peer{
 				Broker: id, Incarnation: b.Incarnation,
 				Rack:       b.Rack,
 				MayJoinISR: !b.Fenced && !b.Draining,

@@ -41,11 +41,11 @@ func newTestBroker(t testing.TB, fs vfs.FS) *testBroker {
 // start opens the directories and a new, empty set.
 func (s *testBroker) start() {
 	s.t.Helper()
-	dirs := logkit.OpenDirs(s.t, storage.DirsOptions{
+	dirs := replicatest.OpenDirs(s.t, storage.DirsOptions{
 		FS:       s.fs,
 		OnSynced: func(l *commitlog.Log, _ int64) { s.OnLogSynced(l) },
 	})
-	s.Set = NewSet(Options{BrokerID: 1, Dirs: dirs, Static: logkit.CacheDurabilitySettings(), Logger: slog.New(slog.DiscardHandler)})
+	s.Set = NewSet(Options{BrokerID: 1, Dirs: dirs, Static: replicatest.CacheDurabilitySettings(), Logger: slog.New(slog.DiscardHandler)})
 }
 
 // restart stops cleanly and starts again with the same image, in which the broker is registered anew.
@@ -65,7 +65,7 @@ func (s *testBroker) register() {
 func (s *testBroker) apply(cs ...metadata.Command) {
 	s.t.Helper()
 	for _, c := range cs {
-		s.im = logkit.Apply(s.t, s.im, s, c).Image
+		s.im = replicatest.Apply(s.t, s.im, s, c).Image
 	}
 }
 

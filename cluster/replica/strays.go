@@ -18,7 +18,7 @@ import (
 	"github.com/karstlog/karst/storage/mark"
 )
 
-// This file gathers the facts about the logs that are set aside, and carries out partition.DecideStrayRetention.
+// This file gathers the facts about the logs that are set aside, and carries out replication.DecideStrayRetention.
 
 const (
 	minStrayBackoff = 250 * time.Millisecond
@@ -47,7 +47,7 @@ func (s *Set) QuarantineStrays() error {
 		strays = append(strays, f.TopicPartition)
 	}
 	s.strays.removed.markCaughtUp()
-	defer tick.Wake(s.strays.more)
+	defer timeutil.Wake(s.strays.more)
 	return s.dirs.Quarantine(strays...)
 }
 
@@ -59,14 +59,14 @@ type StrayCoverageRequest struct {
 }
 
 // StrayCoverage is the answer to a StrayCoverageRequest.
-type StrayCoverage = partition.StrayCoverage
+type StrayCoverage = replication.StrayCoverage
 
 // The answers to a StrayCoverageRequest.
 const (
-	Covered              = partition.Covered
-	CoveragePending      = partition.CoveragePending
-	NotCovered           = partition.NotCovered
-	CommittedRecordsLost = partition.CommittedRecordsLost
+	Covered              = replication.Covered
+	CoveragePending      = replication.CoveragePending
+	NotCovered           = replication.NotCovered
+	CommittedRecordsLost = replication.CommittedRecordsLost
 )
 
 // CheckStrayCoverage tells whether the replicas of a partition that this broker leads have all records of
@@ -84,7 +84,7 @@ func (s *Set) CheckStrayCoverage(q StrayCoverageRequest) (StrayCoverage, error) 
 	b, missing := p.log.Mark().LossPoint, mine.Epoch != q.Last.Epoch || mine.End < q.Last.End
 	switch {
 	case b.Epoch > q.Last.Epoch && (missing && b.Offset < q.Last.End || !b.Holes.Empty() && b.Holes.From < q.Last.End) &&
-		b != mark.LossPoint{}:
+		b != incomplete.LossPoint{}:
 		return CommittedRecordsLost, nil
 	case m.UnderReplicated():
 		return CoveragePending, nil
@@ -115,7 +115,7 @@ func (s *Set) Strays() (all []Stray) {
 	for _, stray := range s.dirs.Strays() {
 		reason := s.strays.statusOf(stray.Path).reason
 		if reason == "" || stray.HasKeepFile {
-			_, reason = partition.DecideStrayRetention(s.strays.infoOf(im, stray))
+			_, reason = replication.DecideStrayRetention(s.strays.infoOf(im, stray))
 		}
 		if t, known := im.TopicByID(stray.TopicID); known {
 			stray.Topic = t.Name
@@ -159,7 +159,7 @@ func (j *strayCleaner) statusOf(path string) strayStatus {
 // not final.
 func (j *strayCleaner) run(ctx context.Context) {
 	var again <-chan time.Time
-	backoff := tick.Backoff{First: minStrayBackoff, Max: maxStrayBackoff}
+	backoff := timeutil.Backoff{First: minStrayBackoff, Max: maxStrayBackoff}
 	for repeats := 0; ; {
 		select {
 		case <-ctx.Done():
@@ -192,8 +192,8 @@ func (j *strayCleaner) checkAll(ctx context.Context) (open bool) {
 }
 
 // infoOf returns what is known about a stray without reading it or asking its leader.
-func (j *strayCleaner) infoOf(im *metadata.Image, stray storage.StrayLog) partition.StrayInfo {
-	info := partition.StrayInfo{
+func (j *strayCleaner) infoOf(im *metadata.Image, stray storage.StrayLog) replication.StrayInfo {
+	info := replication.StrayInfo{
 		Broker: j.set.self, HasKeepFile: stray.HasKeepFile, ServedInThisRun: stray.ActiveThisRun, RebuildIndex: stray.RebuildIndex,
 		ImageIndex: im.Index(),
 	}
@@ -210,16 +210,16 @@ func (j *strayCleaner) infoOf(im *metadata.Image, stray storage.StrayLog) partit
 func (j *strayCleaner) checkStray(ctx context.Context, stray storage.StrayLog, last *commitlog.EpochEnd) strayStatus {
 	im := j.set.Image()
 	info := j.infoOf(im, stray)
-	retention, reason := partition.DecideStrayRetention(info)
+	retention, reason := replication.DecideStrayRetention(info)
 	var err error
-	if retention == partition.StrayAskLeader {
+	if retention == replication.StrayAskLeader {
 		last, err = j.fetchCoverage(ctx, im, stray, last, &info)
-		retention, reason = partition.DecideStrayRetention(info)
+		retention, reason = replication.DecideStrayRetention(info)
 	}
 	switch retention {
-	case partition.StrayDelete:
+	case replication.StrayDelete:
 		err = j.set.dirs.DeleteStray(stray, reason)
-	case partition.StrayKeep, partition.StrayExpire:
+	case replication.StrayKeep, replication.StrayExpire:
 		err = j.set.dirs.EndRebuild(stray)
 	}
 	switch {
@@ -228,13 +228,13 @@ func (j *strayCleaner) checkStray(ctx context.Context, stray storage.StrayLog, l
 	case stray.HasKeepFile: // the reason is not stored, because an operator may remove the file
 		return strayStatus{final: true}
 	}
-	return strayStatus{reason: reason, final: retention != partition.StrayPending && retention != partition.StrayAskLeader, last: last}
+	return strayStatus{reason: reason, final: retention != replication.StrayPending && retention != replication.StrayAskLeader, last: last}
 }
 
 // fetchCoverage adds the leader's answer to the facts. If that reveals a loss, all strays of the
 // partition are kept. It reads the stray's end unless last has it, and returns that.
 func (j *strayCleaner) fetchCoverage(ctx context.Context, im *metadata.Image, stray storage.StrayLog,
-	last *commitlog.EpochEnd, info *partition.StrayInfo,
+	last *commitlog.EpochEnd, info *replication.StrayInfo,
 ) (*commitlog.EpochEnd, error) {
 	if last == nil {
 		end, err := j.set.dirs.StrayEnd(stray)
@@ -280,8 +280,8 @@ func (j *strayCleaner) reportLoss(stray storage.StrayLog, end int64) error {
 	if stray.RebuildIndex > 0 { // the leader has told of it
 		return nil
 	}
-	return j.set.dirs.ReportStrayLoss(stray, mark.Loss{
-		From: mark.UnknownOffset, To: end,
+	return j.set.dirs.ReportStrayLoss(stray, incomplete.Loss{
+		From: incomplete.UnknownOffset, To: end,
 		Reason: "the leader was missing records that a former replica had",
 	})
 }

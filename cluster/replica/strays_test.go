@@ -176,7 +176,7 @@ func TestReassignmentToOneUncheckedReplicaKeepsOldLogs(t *testing.T) {
 	}
 	for _, adding := range []ids{{1}, {2}} { // a cancelled move, and one that has copied
 		before := &metadata.Partition{Replicas: ids{1, 2}, Adding: adding}
-		if reassignmentKindOf(1, before, &metadata.Partition{Replicas: ids{2}}) != partition.Reassigned {
+		if reassignmentKindOf(1, before, &metadata.Partition{Replicas: ids{2}}) != replication.Reassigned {
 			t.Errorf("a move that was adding %v keeps the log", adding)
 		}
 	}

@@ -53,7 +53,7 @@ func (s *Set) usesFsync(im *metadata.Image) func(metadata.BrokerID) bool {
 	return func(id metadata.BrokerID) bool { return others.UsesFsync(im, id, s.self, s.static) }
 }
 
-// DefaultsReported applies a change of agree.Defaults.Incarnations in Options.PeerDefaults.
+// DefaultsReported applies a change of expiry.Defaults.Incarnations in Options.PeerDefaults.
 func (s *Set) DefaultsReported() {
 	s.applying.Lock()
 	defer s.applying.Unlock()
@@ -73,7 +73,7 @@ func (s *Set) trackSyncedTopics(im *metadata.Image, delta metadata.Delta) {
 		return
 	}
 	t.tracker.Store(now)
-	defer tick.Wake(t.changed)
+	defer timeutil.Wake(t.changed)
 	if now.Synced.Includes(before.Synced) {
 		return
 	}
@@ -96,8 +96,8 @@ func (s *Set) storeSyncedTopics(ctx context.Context) {
 		s.applying.Lock() // wait until the logs are open and have their new settings
 		now := t.tracker.Load()
 		s.applying.Unlock()
-		if s.syncLogsOf(ctx, now.Synced) && t.store(now) != nil && tick.Sleep(ctx.Done(), syncedTopicsRetry) {
-			tick.Wake(t.changed)
+		if s.syncLogsOf(ctx, now.Synced) && t.store(now) != nil && timeutil.Sleep(ctx.Done(), syncedTopicsRetry) {
+			timeutil.Wake(t.changed)
 		}
 	}
 }
@@ -128,7 +128,7 @@ func (s *Set) syncLogsOf(ctx context.Context, topics durability.Topics) bool {
 	}
 	for p, end := range ends {
 		for p.role.Load().err == nil && p.log.SyncedEnd() < min(end, p.log.End()) {
-			if !tick.Sleep(ctx.Done(), syncedTopicsPoll) {
+			if !timeutil.Sleep(ctx.Done(), syncedTopicsPoll) {
 				return false
 			}
 			s.env.requestSync(p.log)

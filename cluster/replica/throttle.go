@@ -28,7 +28,7 @@ const (
 )
 
 // chargeThrottle counts n transferred bytes and returns the pause before the next transfer, or 0.
-func chargeThrottle(p *pace.Limiter, n int, now time.Time) time.Duration {
+func chargeThrottle(p *ratelimit.Limiter, n int, now time.Time) time.Duration {
 	if delay := p.Take(int64(n), now); delay > 0 {
 		return max(delay, minThrottleDelay)
 	}
@@ -101,7 +101,7 @@ func (s *Set) applyThrottleRates(im *metadata.Image) {
 // the other.
 type reassignmentThrottles struct {
 	all                atomic.Pointer[map[metadata.PartitionID]metadata.ReassignmentThrottle] // nil: there are none
-	leading, following pace.Limiter
+	leading, following ratelimit.Limiter
 }
 
 // loadFromImage loads the throttles of reassignments from the metadata image. If their rates
@@ -156,7 +156,7 @@ func (p *Partition) throttleDelay(follower metadata.BrokerID, isr []metadata.Bro
 func (p *Partition) countSent(follower metadata.BrokerID, n int) {
 	if p.isThrottledLeader() {
 		throttle, now := &p.env.leaderThrottle, p.env.mono()
-		if !slices.Contains(p.role.Load().meta.ISR, follower) || throttle.Take(0, now) < pace.MaxDelay {
+		if !slices.Contains(p.role.Load().meta.ISR, follower) || throttle.Take(0, now) < ratelimit.MaxDelay {
 			throttle.Take(int64(n), now)
 		}
 	}

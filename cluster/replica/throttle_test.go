@@ -10,7 +10,7 @@ import (
 )
 
 func TestThrottleAchievesConfiguredRate(t *testing.T) {
-	b := &pace.Limiter{Burst: throttleBurst}
+	b := &ratelimit.Limiter{Burst: throttleBurst}
 	now := testTime
 	b.SetRate(1000)
 	sent := 0
@@ -32,7 +32,7 @@ func TestThrottleAchievesConfiguredRate(t *testing.T) {
 		t.Error("slowed without a limit")
 	}
 	b.SetRate(0)
-	if delay := chargeThrottle(b, 0, now); delay <= 0 || delay > pace.MaxDelay {
+	if delay := chargeThrottle(b, 0, now); delay <= 0 || delay > ratelimit.MaxDelay {
 		t.Errorf("a rate of nothing pauses %v", delay)
 	}
 }

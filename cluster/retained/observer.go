@@ -107,7 +107,7 @@ func (o *Observer) addDeletion(before, after *metadata.Image, t *metadata.Topic,
 		topic: t, settings: before.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name}),
 		before: before.Index(), after: after.Index(), exact: exact,
 	}
-	tick.Wake(o.wake)
+	timeutil.Wake(o.wake)
 }
 
 // addOutcomes notes the outcome of a prepared transaction for each of its topics that is deleted.
@@ -124,7 +124,7 @@ func (o *Observer) addOutcomes(im *metadata.Image, t *metadata.Txn) {
 			ProducerId: t.ProducerID, Revision: t.Revision, Commit: t.State == metadata.TxnPrepareCommit,
 		}})
 		o.mu.Unlock()
-		tick.Wake(o.wake)
+		timeutil.Wake(o.wake)
 	}
 }
 

@@ -69,7 +69,7 @@ func New(o Options) *Service {
 func (s *Service) Grace() time.Duration { return s.o.Grace() }
 
 // RestoreChanged must be called whenever the state of the restore changes in the metadata.
-func (s *Service) RestoreChanged() { tick.Wake(s.o.Observer.wake) }
+func (s *Service) RestoreChanged() { timeutil.Wake(s.o.Observer.wake) }
 
 // batchDelay lets one round of Run serve many deletions.
 const batchDelay = 100 * time.Millisecond
@@ -87,7 +87,7 @@ func (s *Service) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 		case <-s.o.Observer.wake:
-			tick.Sleep(ctx.Done(), batchDelay)
+			timeutil.Sleep(ctx.Done(), batchDelay)
 		}
 	}
 	s.noteOutcomes(context.WithoutCancel(ctx))

@@ -225,7 +225,7 @@ func (x *PbHeartbeatAnswer) GetVerdict() *PbVerdict {
 	return nil
 }
 
-// PbMeasured is impair.Report.
+// PbMeasured is impairment.Report.
 type PbMeasured struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Disks         string                 `protobuf:"bytes,1,opt,name=disks" json:"disks,omitempty"`
@@ -410,7 +410,7 @@ func (x *PbProbed) GetRoundTripNanos() int64 {
 	return 0
 }
 
-// PbVerdict is impair.State.
+// PbVerdict is impairment.State.
 type PbVerdict struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Brokers       []*PbImpaired          `protobuf:"bytes,1,rep,name=brokers" json:"brokers,omitempty"`
@@ -615,7 +615,7 @@ func (x *PbImpairedLink) GetRecovering() bool {
 	return false
 }
 
-// PbProbe is impair.Probe.
+// PbProbe is impairment.Probe.
 type PbProbe struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Broker        int32                  `protobuf:"varint,1,opt,name=broker" json:"broker,omitempty"`
@@ -740,7 +740,7 @@ func (x *PbProbeAnswer) GetPadding() []byte {
 type PbLogEnds struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Replicas      []*PbReplica           `protobuf:"bytes,1,rep,name=replicas" json:"replicas,omitempty"`
-	Behind        bool                   `protobuf:"varint,2,opt,name=behind" json:"behind,omitempty"` // first give the logs mark.ElectedOutOfSync; one for which that fails is not known
+	Behind        bool                   `protobuf:"varint,2,opt,name=behind" json:"behind,omitempty"` // first give the logs incomplete.ElectedOutOfSync; one for which that fails is not known
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

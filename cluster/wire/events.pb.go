@@ -23,7 +23,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// A private.EventQuery. Times are microseconds since 1970.
+// A kctlmsg.EventQuery. Times are microseconds since 1970.
 type PbReadEvents struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Since         int64                  `protobuf:"varint,1,opt,name=since" json:"since,omitempty"`

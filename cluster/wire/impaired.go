@@ -8,7 +8,7 @@ import (
 )
 
 // EncodeReport returns the message for what a broker has measured.
-func EncodeReport(r impair.Report) *PbMeasured {
+func EncodeReport(r impairment.Report) *PbMeasured {
 	m := &PbMeasured{
 		Disks: string(r.DiskFault), BehindNanos: int64(r.MetadataStall), SyncNanos: int64(r.SyncLatency), LateNanos: int64(r.TimerDelay),
 		Written: r.Load.Written, Moved: r.Load.Transferred, Backlog: r.Load.Backlog,
@@ -23,14 +23,14 @@ func EncodeReport(r impair.Report) *PbMeasured {
 }
 
 // Decode is the inverse of EncodeReport.
-func (m *PbMeasured) Decode() impair.Report {
-	r := impair.Report{
-		DiskFault: impair.Cause(m.GetDisks()), MetadataStall: time.Duration(m.GetBehindNanos()),
+func (m *PbMeasured) Decode() impairment.Report {
+	r := impairment.Report{
+		DiskFault: impairment.Cause(m.GetDisks()), MetadataStall: time.Duration(m.GetBehindNanos()),
 		SyncLatency: time.Duration(m.GetSyncNanos()), TimerDelay: time.Duration(m.GetLateNanos()),
-		Load: impair.Load{Written: m.GetWritten(), Transferred: m.GetMoved(), Backlog: m.GetBacklog()},
+		Load: impairment.Load{Written: m.GetWritten(), Transferred: m.GetMoved(), Backlog: m.GetBacklog()},
 	}
 	for _, p := range m.GetPeers() {
-		r.Peers = append(r.Peers, impair.PeerReport{
+		r.Peers = append(r.Peers, impairment.PeerReport{
 			ID: metadata.BrokerID(p.GetBroker()), Responding: p.GetAnswers(), Silent: p.GetSilent(), ReverseSilent: p.GetDeaf(),
 			Lost: int(p.GetLost()), RoundTrip: time.Duration(p.GetRoundTripNanos()),
 		})
@@ -39,25 +39,25 @@ func (m *PbMeasured) Decode() impair.Report {
 }
 
 // SetReport adds a report to a heartbeat.
-func (q *PbHeartbeat) SetReport(r impair.Report) {
-	q.Measured, q.CannotWrite, q.Stuck = EncodeReport(r), r.DiskFault != "", r.DiskFault == impair.MetadataUnwritable
+func (q *PbHeartbeat) SetReport(r impairment.Report) {
+	q.Measured, q.CannotWrite, q.Stuck = EncodeReport(r), r.DiskFault != "", r.DiskFault == impairment.MetadataUnwritable
 }
 
 // Report returns the report in a heartbeat.
-func (q *PbHeartbeat) Report() impair.Report {
+func (q *PbHeartbeat) Report() impairment.Report {
 	r := q.GetMeasured().Decode()
 	switch {
 	case q.GetStuck():
-		r.DiskFault = impair.MetadataUnwritable
+		r.DiskFault = impairment.MetadataUnwritable
 	case q.GetCannotWrite():
-		r.DiskFault = impair.LogDirUnwritable
+		r.DiskFault = impairment.LogDirUnwritable
 	}
 	return r
 }
 
 // EncodeImpairments returns the message for the controller's verdict. It has ages instead of times,
 // because the brokers' clocks differ.
-func EncodeImpairments(s *impair.State, now time.Time) *PbVerdict {
+func EncodeImpairments(s *impairment.State, now time.Time) *PbVerdict {
 	m := &PbVerdict{NamedOnly: s.ReportOnly}
 	for _, b := range s.Brokers {
 		m.Brokers = append(m.Brokers, &PbImpaired{
@@ -67,27 +67,27 @@ func EncodeImpairments(s *impair.State, now time.Time) *PbVerdict {
 	}
 	for _, l := range s.Links {
 		m.Links = append(m.Links, &PbImpairedLink{
-			A: int32(l.A), B: int32(l.B), Lossy: l.Cause == impair.PacketLoss, Recovering: l.Recovering,
+			A: int32(l.A), B: int32(l.B), Lossy: l.Cause == impairment.PacketLoss, Recovering: l.Recovering,
 		})
 	}
 	return m
 }
 
 // Decode is the inverse of EncodeImpairments, for a verdict that the given broker has sent.
-func (m *PbVerdict) Decode(controller metadata.BrokerID, now time.Time) impair.State {
-	s := impair.State{Controller: controller, ReportOnly: m.GetNamedOnly()}
+func (m *PbVerdict) Decode(controller metadata.BrokerID, now time.Time) impairment.State {
+	s := impairment.State{Controller: controller, ReportOnly: m.GetNamedOnly()}
 	for _, b := range m.GetBrokers() {
-		s.Brokers = append(s.Brokers, impair.Broker{
-			ID: metadata.BrokerID(b.GetBroker()), Cause: impair.Cause(b.GetCause()), Recovering: b.GetRecovering(),
+		s.Brokers = append(s.Brokers, impairment.Broker{
+			ID: metadata.BrokerID(b.GetBroker()), Cause: impairment.Cause(b.GetCause()), Recovering: b.GetRecovering(),
 			Evidence: b.GetEvidence(), Since: now.Add(-time.Duration(b.GetAgeMillis()) * time.Millisecond),
 		})
 	}
 	for _, l := range m.GetLinks() {
-		cause := impair.Unreachable
+		cause := impairment.Unreachable
 		if l.GetLossy() {
-			cause = impair.PacketLoss
+			cause = impairment.PacketLoss
 		}
-		s.Links = append(s.Links, impair.Link{
+		s.Links = append(s.Links, impairment.Link{
 			A: metadata.BrokerID(l.GetA()), B: metadata.BrokerID(l.GetB()), Cause: cause, Recovering: l.GetRecovering(),
 		})
 	}

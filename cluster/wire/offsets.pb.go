@@ -567,7 +567,7 @@ type PbGroupCopied struct {
 	Outcome       PbGroupCopied_Outcome  `protobuf:"varint,1,opt,name=outcome,proto3,enum=karst.wire.PbGroupCopied_Outcome" json:"outcome,omitempty"`
 	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	KnowsLacking  bool                   `protobuf:"varint,3,opt,name=knows_lacking,json=knowsLacking,proto3" json:"knows_lacking,omitempty"` // always true; 0.8.0 requires it
-	Cause         string                 `protobuf:"bytes,4,opt,name=cause,proto3" json:"cause,omitempty"`                                    // the private.Cause of the reason, if it has one
+	Cause         string                 `protobuf:"bytes,4,opt,name=cause,proto3" json:"cause,omitempty"`                                    // the kctlmsg.Cause of the reason, if it has one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -305,7 +305,7 @@ func (x *PbTableSum) GetSample() *PbSample {
 	return nil
 }
 
-// PbSample is a partition.LogSample. A witness sets only end and epoch.
+// PbSample is a replication.LogSample. A witness sets only end and epoch.
 type PbSample struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Error         string                 `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"` // ask again

@@ -36,12 +36,12 @@ type message[M any] interface {
 // Method is one internal call: request Q, response A.
 type Method[Q, A any, PQ message[Q], PA message[A]] struct{ Key int16 }
 
-// Caller sends a request to a broker; *link.Transport is one.
+// Caller sends a request to a broker; *transport.Transport is one.
 type Caller interface {
 	Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error)
 }
 
-// AddrCaller sends a request to the process at an address; *link.Transport is one.
+// AddrCaller sends a request to the process at an address; *transport.Transport is one.
 type AddrCaller interface {
 	CallAddr(ctx context.Context, addr string, req kmsg.Request) (kmsg.Response, error)
 }

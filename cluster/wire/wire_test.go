@@ -23,7 +23,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // broker is a quorum with its port, as a node has it.
 type broker struct {
 	*quorum.Quorum
-	link *link.Transport
+	link *transport.Transport
 	id   metadata.BrokerID
 	end  func()
 }
@@ -63,21 +63,21 @@ func (bs *brokers) addr(id metadata.BrokerID) (string, bool) {
 func (bs *brokers) start(t testing.TB, id metadata.BrokerID, l net.Listener, servers []quorum.Server) *broker {
 	t.Helper()
 	b := &broker{id: id}
-	hello := link.Identity{ClusterID: uuid.UUID{5}, Broker: id, Incarnation: uuid.UUID{6, byte(id)}}
-	b.link = link.New(link.Options{
-		Listener: l, Identity: func() link.Identity { return hello }, Addr: bs.addr,
-		Check: func(peer link.Identity, _ byte) error { return b.CheckGeneration(peer.Generation) },
+	hello := transport.Identity{ClusterID: uuid.UUID{5}, Broker: id, Incarnation: uuid.UUID{6, byte(id)}}
+	b.link = transport.New(transport.Options{
+		Listener: l, Identity: func() transport.Identity { return hello }, Addr: bs.addr,
+		Check: func(peer transport.Identity, _ byte) error { return b.CheckGeneration(peer.Generation) },
 	})
 	b.link.OnProcessExit(func(id metadata.BrokerID, _ uuid.UUID) { b.ReportDead(id) })
 	var err error
 	b.Quorum, err = quorum.Open(quorum.Options{
 		Dir: t.TempDir(), LocalID: id, DirID: uuid.UUID{1, byte(id)}, Bootstrap: servers,
 		Network: &quorum.Network{
-			Listener: b.link.Listener(link.RaftStream),
+			Listener: b.link.Listener(transport.RaftStream),
 			Dial: func(ctx context.Context, to metadata.BrokerID) (net.Conn, error) {
-				return b.link.Dial(ctx, to, link.RaftStream)
+				return b.link.Dial(ctx, to, transport.RaftStream)
 			},
-			Forward: Forward(b.link, link.NotSent),
+			Forward: Forward(b.link, transport.NotSent),
 		},
 	})
 	if err != nil {
@@ -85,7 +85,7 @@ func (bs *brokers) start(t testing.TB, id metadata.BrokerID, l net.Listener, ser
 	}
 	server, err := protocol.NewServer(protocol.ServerOptions{
 		Internal: true, NodeID: int32(id), APIs: []protocol.API{ServePropose(b.Quorum)},
-		Listeners: []protocol.ListenerOptions{{Name: "K", Listener: b.link.Listener(link.KafkaStream), Unlimited: true}},
+		Listeners: []protocol.ListenerOptions{{Name: "K", Listener: b.link.Listener(transport.KafkaStream), Unlimited: true}},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -25,7 +25,7 @@ import (
 // execute runs a command line in this process and returns what it printed and its exit status.
 func execute(t *testing.T, stdin string, argv ...string) (stdout, stderr string, status int) {
 	t.Helper()
-	s, out, errOut := testkit.Session(stdin, nil)
+	s, out, errOut := clitest.Session(stdin, nil)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute) // a command that hangs fails only its test
 	defer cancel()
 	status = s.Exit(run(ctx, s, argv))
@@ -33,7 +33,7 @@ func execute(t *testing.T, stdin string, argv ...string) (stdout, stderr string,
 }
 
 func testTree() []*cli.Command {
-	s, _, _ := testkit.Session("", nil)
+	s, _, _ := clitest.Session("", nil)
 	return commands(s)
 }
 
@@ -290,7 +290,7 @@ func TestOfflineCommandsStartQuickly(t *testing.T) {
 	for _, argv := range [][]string{
 		{"version"}, {"explain", "error", "3"}, {"completion", "bash"}, {}, {"config", "explain", "retention.ms"},
 	} {
-		s, _, _ := testkit.Session("", nil)
+		s, _, _ := clitest.Session("", nil)
 		s.In = failingReader{t}
 		if err := run(context.Background(), s, argv); err != nil {
 			t.Errorf("kctl %s: %v", strings.Join(argv, " "), err)
@@ -321,7 +321,7 @@ func TestErrorsHaveExitStatusAndAdvice(t *testing.T) {
 		{"other code", exit.KafkaError(56, nil), exit.Failed},
 		{"plain", errors.New("x"), exit.Failed},
 	} {
-		s, _, errOut := testkit.Session("", nil)
+		s, _, errOut := clitest.Session("", nil)
 		if got := s.Exit(tt.err); got != tt.status {
 			t.Errorf("%s: exit status %d, want %d (%s)", tt.name, got, tt.status, errOut)
 		}
@@ -334,7 +334,7 @@ func TestErrorsHaveExitStatusAndAdvice(t *testing.T) {
 }
 
 func TestBrokenPipeIsSuccessOnlyOnStdout(t *testing.T) {
-	s, _, _ := testkit.Session("", nil)
+	s, _, _ := clitest.Session("", nil)
 	if stdout, broker := s.Exit(&os.PathError{Err: syscall.EPIPE}), s.Exit(&net.OpError{Err: syscall.EPIPE}); stdout != 0 || broker == 0 {
 		t.Errorf("a broken pipe exits with %d on stdout and with %d on a connection", stdout, broker)
 	}

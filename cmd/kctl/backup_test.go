@@ -213,9 +213,9 @@ func TestMissingObjectStorePermissionIsReported(t *testing.T) {
 	}
 	w.expect("backup list"+from, 0, backupName)
 
-	s3.SetFault(objectstest.Fault{Err: objects.ErrDenied}, objects.Delete)
+	s3.SetFault(objstoretest.Fault{Err: objstore.ErrDenied}, objstore.Delete)
 	w.expect("store check", exit.Unhealthy, `put +ok`, `delete +denied .* s3:DeleteObject`, `grant s3:DeleteObject to`)
-	s3.SetFault(objectstest.Fault{Err: objects.ErrDenied}, objects.Put)
+	s3.SetFault(objstoretest.Fault{Err: objstore.ErrDenied}, objstore.Put)
 	w.fill("clicks", "v", 10)
 	w.awaitOutput("topic describe clicks", "UPLOADS FAIL")
 	w.expect("store status", 0, `warning: broker 1: topic clicks: `)

@@ -17,7 +17,7 @@ import (
 // expectAtTerminal runs a command for a user who types answer.
 func (w harness) expectAtTerminal(line, answer string, status int, pattern string) {
 	w.Helper()
-	s, _, errOut := testkit.Session(answer+"\n", nil)
+	s, _, errOut := clitest.Session(answer+"\n", nil)
 	s.InTTY = true
 	got := s.Exit(run(w.Context(), s, w.argv(line)))
 	if got != status || !regexp.MustCompile(pattern).MatchString(errOut.String()) {
@@ -163,7 +163,7 @@ func TestProfileCurrentNamesTheClusterThatCommandsReach(t *testing.T) {
 	} {
 		env := map[string]string{"KCTL_CONFIG": profiles}
 		want := func(line, stdout string, warns bool) {
-			s, out, errOut := testkit.Session("", env)
+			s, out, errOut := clitest.Session("", env)
 			status := s.Exit(run(t.Context(), s, strings.Fields(line+" -o name")))
 			warned := strings.Contains(errOut.String(), "overrides profile local, so commands are sent to "+prod.addr)
 			if status != 0 || strings.TrimSpace(out.String()) != stdout || warned != warns {

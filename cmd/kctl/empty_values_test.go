@@ -17,7 +17,7 @@ func TestAnEmptyFlagSelectsNothingAndTurnsNothingOff(t *testing.T) {
 	selectsOrProtects := strings.Fields(`topic topics groups group regex grep text where only state prefix owner user
 		principal allow deny host partitions start end before at point from to version throttle isolation max-lifetime
 		in ca profile command-config bootstrap-server mirror-config value-schema exclude-topics password-file data`)
-	s, _, _ := testkit.Session("", nil)
+	s, _, _ := clitest.Session("", nil)
 	tree, seen := commands(s), map[string]bool{}
 	var walk func(path []string, level []*cli.Command)
 	walk = func(path []string, level []*cli.Command) {

@@ -195,8 +195,8 @@ func (e *examples) arrange(line string) (undo func()) {
 		return e.startCluster
 	case has(`--forget-promise`):
 		id := uuid.UUID{1}
-		promise := &forming.Promise{ClusterID: id, Initiator: id, Members: []forming.Candidate{{Directory: id, Node: 1, Addr: e.addr}}}
-		e.check(forming.Save(vfs.OS(), filepath.Join(e.dir, "var/lib/karst"), forming.Membership{Directory: id, Node: 1, Promise: promise}))
+		promise := &bootstrap.Promise{ClusterID: id, Initiator: id, Members: []bootstrap.Candidate{{Directory: id, Node: 1, Addr: e.addr}}}
+		e.check(bootstrap.Save(vfs.OS(), filepath.Join(e.dir, "var/lib/karst"), bootstrap.Membership{Directory: id, Node: 1, Promise: promise}))
 		return func() { e.stoppedBroker("var/lib/karst") }
 	case has(`storage import`):
 		e.check(os.RemoveAll(filepath.Join(e.dir, "karst-data")))

@@ -59,10 +59,10 @@ func (s fakeClockCluster) now() time.Time { return time.UnixMilli(s.millis.Load(
 // measure returns when the coordinator has seen every group completely, at the present time.
 func (s fakeClockCluster) measure() {
 	s.waitUntil("all groups are measured", func() bool {
-		lags, err := private.GroupLags.Call(s.Context(), s.privateClient.SeedBrokers()[0], private.LagsRequest{Progress: true})
+		lags, err := kctlmsg.GroupLags.Call(s.Context(), s.privateClient.SeedBrokers()[0], kctlmsg.LagsRequest{Progress: true})
 		s.check(err)
-		return !lags.Partial && !slices.ContainsFunc(lags.Progress, func(g private.GroupProgress) bool {
-			return slices.ContainsFunc(g.Topics, func(t private.TopicProgress) bool { return t.Unmeasured > 0 })
+		return !lags.Partial && !slices.ContainsFunc(lags.Progress, func(g kctlmsg.GroupProgress) bool {
+			return slices.ContainsFunc(g.Topics, func(t kctlmsg.TopicProgress) bool { return t.Unmeasured > 0 })
 		})
 	})
 }
@@ -384,9 +384,9 @@ func TestLagDiagnosisRespectsUserPermissions(t *testing.T) {
 	auth := kgo.SASL(scram.Auth{User: "monitor", Pass: "pw"}.AsSha256Mechanism())
 	admin, monitor := s.kctlClient(), s.on("SASL_PLAINTEXT").kctlClient(auth)
 	for cl, want := range map[*kgo.Client]string{admin: "secret", monitor: ""} {
-		var held private.WaitingPartition
+		var held kctlmsg.WaitingPartition
 		s.waitUntil("the group stands at the transaction", func() bool {
-			lags, err := private.GroupLags.Call(t.Context(), cl.SeedBrokers()[0], private.LagsRequest{Progress: true})
+			lags, err := kctlmsg.GroupLags.Call(t.Context(), cl.SeedBrokers()[0], kctlmsg.LagsRequest{Progress: true})
 			s.check(err)
 			if len(lags.Progress) == 1 {
 				held = lags.Progress[0].Topics[0].Held

@@ -133,7 +133,7 @@ func TestProduceTimesOutWhenBrokerIsGone(t *testing.T) {
 		b := karsttest.Start(t, karsttest.Topic("t", 1))
 		w := newHarness(t, b.Bootstrap()[0])
 		in, lines := io.Pipe()
-		s, out, errOut := testkit.Session("", nil)
+		s, out, errOut := clitest.Session("", nil)
 		s.In = in
 		status := make(chan int, 1)
 		go func() {

@@ -48,8 +48,8 @@ func main() { os.Exit(runMain()) }
 
 // runMain is main without the exit, which is what the scripts in testdata run as their kctl.
 func runMain() int {
-	if leash.IsSupervisor(os.Args) {
-		leash.RunSupervisor()
+	if subprocess.IsSupervisor(os.Args) {
+		subprocess.RunSupervisor()
 		return 0
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -64,7 +64,7 @@ func runMain() int {
 func commands(s *ui.Session) []*cli.Command {
 	return output.WithSorting(slices.Concat(
 		cmdline.InCategory("Topics and records",
-			topiccmd.Command(s), records.ProduceCommand(s), records.ConsumeCommand(s), schemacmd.Command(s),
+			topiccmd.Command(s), recordcmd.ProduceCommand(s), recordcmd.ConsumeCommand(s), schemacmd.Command(s),
 			groupcmd.Command(s), groupcmd.ShareCommand(s), txncmd.Command(s),
 		),
 		cmdline.InCategory("Cluster",
@@ -77,7 +77,7 @@ func commands(s *ui.Session) []*cli.Command {
 		),
 		cmdline.InCategory("Monitoring and repair",
 			doctor.Command(s), eventscmd.Command(s), checkcmd.Command(s), metricscmd.Command(s), bench.Command(s),
-			filecmd.LogCommand(s), filecmd.StorageCommand(s), notifycmd.Command(s, doctor.FindingIDs),
+			storagecmd.LogCommand(s), storagecmd.StorageCommand(s), notifycmd.Command(s, doctor.FindingIDs),
 		),
 		cmdline.InCategory("Help and setup",
 			helpcmd.ExplainCommand(s, configcmd.ExplainCommand(s)), profilecmd.Command(s), helpcmd.CompletionCommand(s),

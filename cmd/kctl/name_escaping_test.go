@@ -17,7 +17,7 @@ func TestNamesCannotInjectRowsOrTerminalEscapes(t *testing.T) {
 	w.fill("t", "x", 2)
 	w.commit(name, "t", 1)
 	kctl := func(terminal bool, line string, more ...string) string {
-		s, stdout, stderr := testkit.Session("", nil)
+		s, stdout, stderr := clitest.Session("", nil)
 		s.OutTTY = terminal
 		s.Exit(run(t.Context(), s, append(w.argv(line), more...)))
 		return stdout.String() + stderr.String()

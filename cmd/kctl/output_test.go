@@ -33,7 +33,7 @@ func TestColoursFollowFlagEnvironmentAndTerminal(t *testing.T) {
 		flag, noColor string
 		tty, want     bool
 	}{{"", "", true, true}, {"", "1", true, false}, {"", "", false, false}, {"always", "1", false, true}, {"never", "", true, false}} {
-		s, _, errOut := testkit.Session("", map[string]string{"NO_COLOR": tt.noColor})
+		s, _, errOut := clitest.Session("", map[string]string{"NO_COLOR": tt.noColor})
 		s.ErrTTY = tt.tty
 		cmdline.ChooseColours(s, cmdline.Invocation{Flags: []cmdline.FlagValue{{Name: "color", Value: tt.flag}}})
 		s.Exit(exit.Usagef("x"))
@@ -58,7 +58,7 @@ func TestStatesAreColouredOnlyForATerminal(t *testing.T) {
 		{"--color never", "", true, false},
 		{"-o csv", "", true, false},
 	} {
-		s, out, _ := testkit.Session("", map[string]string{"NO_COLOR": tt.noColor})
+		s, out, _ := clitest.Session("", map[string]string{"NO_COLOR": tt.noColor})
 		s.OutTTY, s.ErrTTY = tt.tty, !tt.tty
 		s.Exit(run(t.Context(), s, w.argv("doctor --only unclean-elections "+tt.flags)))
 		if got := out.String(); !strings.Contains(got, "warning") || strings.Contains(got, "\x1b[33mwarning\x1b[0m") != tt.want {

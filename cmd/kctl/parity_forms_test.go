@@ -271,7 +271,7 @@ func TestConsoleFormsMatchKctlCommands(t *testing.T) {
 			t.Errorf("%+v:\nconsole stored %s\nkctl stored    %s", c, byWeb, byCLI)
 		}
 		// kctl puts the subject and Kafka's name of the error before a broker's message.
-		alike := strings.HasSuffix(fault.WithoutCodes(cli.rejection), web.rejection) &&
+		alike := strings.HasSuffix(operr.WithoutCodes(cli.rejection), web.rejection) &&
 			slices.Equal(web.losses, cli.losses) && slices.Equal(web.warnings, cli.warnings)
 		all := web.rejection + strings.Join(slices.Concat(web.losses, web.warnings), "\n")
 		if !alike || (web.rejection != "") != c.rejected || (cli.rejection != "") != c.rejected ||

@@ -65,7 +65,7 @@ func TestDoctorWarnsIfNoBrokerDescribesTheCluster(t *testing.T) {
 func TestBrokerWithoutPrivateAPIsIsNotAFailure(t *testing.T) {
 	t.Parallel()
 	cl := startSingleBroker(t).client(kgo.MaxVersions(nil))
-	if _, err := (ops.Client{Kafka: cl}).Survey(t.Context()); !fault.IsUnsupported(err) {
+	if _, err := (ops.Client{Kafka: cl}).Survey(t.Context()); !operr.IsUnsupported(err) {
 		t.Errorf("survey: %v", err)
 	}
 }

@@ -41,9 +41,9 @@ func TestCommandsAccountForRunningReassignment(t *testing.T) {
 	for _, more := range []string{"--cancel", "--cancel --yes", "--give-up --yes --no-wait"} {
 		w.expect("cluster decommission 1 --status -o json "+more, 0, `"status": "unchanged"`)
 	}
-	for _, q := range []private.DecommissionRequest{{Status: true}, {DryRun: true}} {
+	for _, q := range []kctlmsg.DecommissionRequest{{Status: true}, {DryRun: true}} {
 		q.Broker, q.Cancel = 1, true
-		if _, err := private.Decommission.Call(t.Context(), w.kctlClient().SeedBrokers()[0], q); err != nil {
+		if _, err := kctlmsg.Decommission.Call(t.Context(), w.kctlClient().SeedBrokers()[0], q); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -24,7 +24,7 @@ func TestWritingCommandsNameTheirProfileAtATerminal(t *testing.T) {
 		{"produce t", false, false},
 		{"produce t --profile - -b " + addr, true, false},
 	} {
-		s, _, stderr := testkit.Session("record\n", env)
+		s, _, stderr := clitest.Session("record\n", env)
 		s.ErrTTY = c.terminal
 		status := s.Exit(run(t.Context(), s, strings.Fields(c.line)))
 		if status != 0 || strings.Contains(stderr.String(), "using profile production") != c.named {

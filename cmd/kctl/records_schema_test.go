@@ -44,7 +44,7 @@ func TestRecordsAreEncodedAndDecodedByTheirSchemas(t *testing.T) {
 		if raw := w.expect("consume "+topic, 0); raw[0] != 0 {
 			t.Errorf("a pipe got %q", raw)
 		}
-		s, out, _ := testkit.Session("", nil)
+		s, out, _ := clitest.Session("", nil)
 		s.OutTTY = true
 		if s.Exit(run(t.Context(), s, w.argv("consume "+topic))) != 0 || out.String() != x.JSON+"\n" {
 			t.Errorf("a terminal got %q", out)

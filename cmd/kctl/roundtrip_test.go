@@ -129,7 +129,7 @@ func TestDeletePromptsForConfirmationAtATerminal(t *testing.T) {
 		answer string
 		status int
 	}{{"yes\n", exit.Failed}, {"", exit.Failed}, {topic + "\n", exit.OK}} {
-		s, out, errOut := testkit.Session(tt.answer, nil)
+		s, out, errOut := clitest.Session(tt.answer, nil)
 		s.InTTY = true
 		status := s.Exit(run(t.Context(), s, []string{"topic", "delete", topic, "-b", bootstrap}))
 		if status != tt.status || !strings.Contains(errOut.String(), "Type "+topic) ||
@@ -151,7 +151,7 @@ func TestConsumeShowsLastTenRecordsAtATerminal(t *testing.T) {
 		must(t, fmt.Sprintf("n%d\n", i), "produce", topic, "-p", fmt.Sprint(i%3), "-b", bootstrap, "--timestamp",
 			fmt.Sprint(time.Now().UnixMilli()+int64(i)))
 	}
-	s, out, errOut := testkit.Session("", nil)
+	s, out, errOut := clitest.Session("", nil)
 	s.OutTTY = true
 	if status := s.Exit(run(t.Context(), s, []string{"consume", topic, "-b", bootstrap})); status != 0 {
 		t.Fatal(status, errOut)
@@ -170,7 +170,7 @@ func TestConsumeFollowEndsOnInterrupt(t *testing.T) {
 	must(t, "old\n", "produce", topic, "-b", bootstrap)
 	ctx, interrupt := context.WithTimeout(t.Context(), time.Minute)
 	defer interrupt()
-	s, _, errOut := testkit.Session("", nil)
+	s, _, errOut := clitest.Session("", nil)
 	begin := s.Now()
 	calls := 0
 	s.Now = func() time.Time { // every look at the clock is a second later
@@ -231,7 +231,7 @@ func TestConsumeReachesEndAfterAbortedRecords(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for _, isolation := range []string{"read_committed", "read_uncommitted"} {
-		s, out, errOut := testkit.Session("", nil)
+		s, out, errOut := clitest.Session("", nil)
 		status := s.Exit(run(ctx, s, []string{"consume", topic, "-b", bootstrap, "-s", "start", "--isolation", isolation}))
 		want := map[string]string{"read_committed": "seen\n", "read_uncommitted": "seen\na\nb\na\nb\n"}[isolation]
 		if status != 0 || out.String() != want {

@@ -39,7 +39,7 @@ func TestMinISRFollowsTheReplicationFactor(t *testing.T) {
 // startNode runs a broker with options that karsttest does not offer.
 func startNode(t *testing.T, o node.Options, flags map[string]string) *node.Node {
 	flags["listeners"] = "127.0.0.1:0"
-	loaded, err := settings.Load(settings.Options{Flags: flags, Embedded: true})
+	loaded, err := configload.Load(configload.Options{Flags: flags, Embedded: true})
 	if err != nil {
 		t.Fatal(err)
 	}

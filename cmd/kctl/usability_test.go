@@ -138,7 +138,7 @@ func TestTablesFitTerminalAndKeepAllColumnsInPipes(t *testing.T) {
 		"topic list", "topic describe orders payments --partitions",
 		"partition list", "group list", "group describe billing --members", "group members billing", "txn producers payments",
 	} {
-		s, out, errOut := testkit.Session("", nil)
+		s, out, errOut := clitest.Session("", nil)
 		s.OutTTY = true
 		if status := s.Exit(run(t.Context(), s, w.argv(line))); status != 0 {
 			t.Fatalf("kctl %s: status %d, %s", line, status, errOut)

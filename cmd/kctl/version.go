@@ -31,7 +31,7 @@ func buildInfo() ui.Build {
 }
 
 // pseudoVersion matches the version that Go makes up for a commit without a tag.
-var pseudoVersion = pattern.New(`[-.]\d{14}-([0-9a-f]{12})(\+dirty)?$`)
+var pseudoVersion = lazyregexp.New(`[-.]\d{14}-([0-9a-f]{12})(\+dirty)?$`)
 
 // describeBuild completes what the linker has set.
 func describeBuild(b ui.Build, info *debug.BuildInfo) ui.Build {

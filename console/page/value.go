@@ -199,7 +199,7 @@ func cellOf(value any) (c cell) {
 
 // proseMarkup matches, in this order, a quoted text, code, and a time after a preposition. A quoted
 // text is the user's and stays as it is, like a backquote inside a word.
-var proseMarkup = pattern.New(`"(?:[^"\\]|\\.)*"|` + "\\B`([^`]+)`\\B|" +
+var proseMarkup = lazyregexp.New(`"(?:[^"\\]|\\.)*"|` + "\\B`([^`]+)`\\B|" +
 	` (?:at|before|after|since|until) (\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ)`)
 
 func proseOf(text string) cell {

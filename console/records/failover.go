@@ -44,7 +44,7 @@ func (t Reader) withLeaders(ctx context.Context, request func(Reader) error) err
 		}
 		unchanged := slices.EqualFunc(t.Partitions, f.current(t.Topic).Partitions,
 			func(a, b metadata.Partition) bool { return a.Leader == b.Leader })
-		if unchanged && time.Now().After(f.deadline) || !tick.Sleep(ctx.Done(), failoverBackoff) {
+		if unchanged && time.Now().After(f.deadline) || !timeutil.Sleep(ctx.Done(), failoverBackoff) {
 			return err
 		}
 	}

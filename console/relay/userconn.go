@@ -1,4 +1,4 @@
-// Package relay connects the console's Kafka client to any broker as the user who is logged in. The requests then pass the
+// Package userconn connects the console's Kafka client to any broker as the user who is logged in. The requests then pass the
 // same authorizer, audit log, quotas and validation as those of other clients.
 //
 // The local broker is reached through a pipe and the others through the cluster port, where brokers trust each other. A
@@ -9,7 +9,7 @@
 // request that is still under way has no effect once the revocation is confirmed. A caller that
 // changes something checks its login after Client or Dial has returned: the header then has no
 // revocation that the login has missed.
-package relay
+package userconn
 
 import (
 	"context"
@@ -45,7 +45,7 @@ const ClientID = "karst-console"
 type Options struct {
 	ID     metadata.BrokerID
 	Server *protocol.Server
-	Link   *link.Transport // nil: the broker is alone
+	Link   *transport.Transport // nil: the broker is alone
 	Image  func() *metadata.Image
 	// RevokedAt returns the time of a principal's last revocation in the newest metadata.
 	RevokedAt func(principal string) int64
@@ -74,7 +74,7 @@ func (r *Relay) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	if r.o.Link != nil {
-		l := r.o.Link.Listener(link.ConsoleStream)
+		l := r.o.Link.Listener(transport.ConsoleStream)
 		defer l.Close()
 		wg.Go(func() {
 			for c, err := l.Accept(); err == nil; c, err = l.Accept() {
@@ -237,7 +237,7 @@ func (r *Relay) dial(ctx context.Context, to metadata.BrokerID) (net.Conn, error
 	case !known || r.o.Link == nil:
 		return nil, fmt.Errorf("broker %d does not exist", to)
 	default:
-		c, _, err := r.o.Link.DialAddr(ctx, b.ClusterAddr, link.ConsoleStream)
+		c, _, err := r.o.Link.DialAddr(ctx, b.ClusterAddr, transport.ConsoleStream)
 		return c, err
 	}
 }

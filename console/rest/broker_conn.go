@@ -76,7 +76,7 @@ func (c *call) request(ctx context.Context, to metadata.BrokerID, req kmsg.Reque
 		}
 		l = &brokerConn{conn: rawconn.Conn{Conn: conn}, key: key}
 	}
-	if err := cmp.Or(ctx.Err(), c.checkRevoked()); err != nil { // after Dial, as package relay asks
+	if err := cmp.Or(ctx.Err(), c.checkRevoked()); err != nil { // after Dial, as package userconn asks
 		l.drop()
 		return nil, unreachable{fmt.Errorf("the request was not sent to broker %d: %w", to, err)}
 	}

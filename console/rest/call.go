@@ -55,7 +55,7 @@ func (c *call) topic(name string, op acl.Operation) (*metadata.Topic, error) {
 	}
 	t, ok := c.s.o.Image().Topic(name)
 	if !ok {
-		return nil, fault.WithMessage(kerr.UnknownTopicOrPartition,
+		return nil, operr.WithMessage(kerr.UnknownTopicOrPartition,
 			"topic "+name+" does not exist; create it with kctl topic create")
 	}
 	return t, nil
@@ -66,7 +66,7 @@ func (c *call) require(topic string, op acl.Operation) error {
 	if c.allows(op, acl.Topic, topic) {
 		return nil
 	}
-	return fault.WithMessage(kerr.TopicAuthorizationFailed,
+	return operr.WithMessage(kerr.TopicAuthorizationFailed,
 		c.user.Principal+" does not have the "+op.String()+" permission on topic "+topic)
 }
 
@@ -105,7 +105,7 @@ func (c *call) currentTopic(t *metadata.Topic) (*metadata.Topic, error) {
 	if now, ok := c.s.o.Image().TopicByID(t.ID); ok {
 		return now, nil
 	}
-	return nil, fault.WithMessage(kerr.UnknownTopicOrPartition, "topic "+t.Name+" was deleted")
+	return nil, operr.WithMessage(kerr.UnknownTopicOrPartition, "topic "+t.Name+" was deleted")
 }
 
 // retry repeats a step that fails with a retriable error, as during a change of leaders.

@@ -86,7 +86,7 @@ func parseCursor(text string) (cursor, error) {
 func cursorOf(t *metadata.Topic, text string) (cursor, error) {
 	c, err := parseCursor(text)
 	if err == nil && c.topic != t.ID {
-		err = fault.WithMessage(kerr.InconsistentTopicID,
+		err = operr.WithMessage(kerr.InconsistentTopicID,
 			"the cursor belongs to another topic, or "+t.Name+" was deleted and recreated")
 	}
 	return c, err

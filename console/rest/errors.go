@@ -60,15 +60,15 @@ func classify(err error) *apiError {
 	}
 	r := &apiError{status: http.StatusServiceUnavailable, text: err.Error()}
 	r.kafka, _ = errors.AsType[*kerr.Error](err)
-	if b, ok := err.(*fault.BrokerError); ok {
+	if b, ok := err.(*operr.BrokerError); ok {
 		r.text = b.Message
 	}
 	switch kind := kindOf(err); {
-	case fault.IsDenied(err):
+	case operr.IsDenied(err):
 		r.status = http.StatusForbidden
-	case kind == fault.Invalid:
+	case kind == operr.Invalid:
 		r.status = http.StatusBadRequest
-	case kind == fault.NotFound:
+	case kind == operr.NotFound:
 		r.status = http.StatusNotFound
 	case errors.Is(err, context.Canceled): // or the client is gone, and reads nothing
 		return errStopping
@@ -78,8 +78,8 @@ func classify(err error) *apiError {
 	return r
 }
 
-func kindOf(err error) fault.Kind {
-	for f, ok := errors.AsType[*fault.Error](err); ok; f, ok = errors.AsType[*fault.Error](f.Err) {
+func kindOf(err error) operr.Kind {
+	for f, ok := errors.AsType[*operr.Error](err); ok; f, ok = errors.AsType[*operr.Error](f.Err) {
 		if f.Kind != 0 {
 			return f.Kind
 		}

@@ -240,7 +240,7 @@ func (f *fetcher) startPolls(wait time.Duration) error {
 		f.polls.byLeader[p.leader] = p
 		req, delay := f.request(p, wait), f.polls.failed[p.leader]
 		f.polls.running.Go(func() {
-			if delay && !tick.Sleep(ctx.Done(), 2*retryBackoff) {
+			if delay && !timeutil.Sleep(ctx.Done(), 2*retryBackoff) {
 				return
 			}
 			p.run(ctx, f.c, req)
@@ -282,7 +282,7 @@ func (f *fetcher) readResponse(p *poll) (moved bool, _ error) {
 		p.err = cmp.Or(f.c.receive(p.conn, resp, *buffer), kerr.ErrorForCode(resp.ErrorCode))
 	}
 	if p.err == nil && (len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != len(p.partitions)) {
-		p.err = unreachable{fault.ErrNoResult}
+		p.err = unreachable{operr.ErrNoResult}
 	}
 	failed := false
 	for i, asked := range p.partitions {
@@ -309,7 +309,7 @@ func (f *fetcher) consumePartition(got *logread.FetchResult) error {
 	at := f.at.positions[got.Partition]
 	defer func() { f.at.positions[got.Partition] = at }()
 	gone := func(format string, args ...any) error {
-		return fault.WithMessage(kerr.OffsetOutOfRange, fmt.Sprintf(format, args...)+"; choose a new start position")
+		return operr.WithMessage(kerr.OffsetOutOfRange, fmt.Sprintf(format, args...)+"; choose a new start position")
 	}
 	switch err := partitionError(got.Partition, got.ErrorCode, nil); {
 	case errors.Is(err, kerr.OffsetOutOfRange) && at.epoch >= 0:
@@ -323,7 +323,7 @@ func (f *fetcher) consumePartition(got *logread.FetchResult) error {
 		return gone("partition %d does not contain offset %d: the offset was deleted or is beyond the end of the log",
 			got.Partition, at.offset)
 	case err != nil:
-		return fault.Wrap(fmt.Sprint("partition ", got.Partition), err)
+		return operr.Wrap(fmt.Sprint("partition ", got.Partition), err)
 	case got.DivergingEpoch.Epoch >= 0:
 		return gone("partition %d was truncated at offset %d, but the cursor is at offset %d",
 			got.Partition, got.DivergingEpoch.EndOffset, at.offset)

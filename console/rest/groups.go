@@ -21,13 +21,13 @@ const maxCommitBytes = 256 << 10
 // callCoordinator sends a request to a group's coordinator. It repeats the request until check
 // accepts the response, or an error is not retriable.
 func callCoordinator[R kmsg.Response](c *call, group string, req kmsg.Request, check func(R) error) error {
-	return fault.Wrap("group "+group, c.retry(func() error {
+	return operr.Wrap("group "+group, c.retry(func() error {
 		find := &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: group}
 		found, err := callBroker[*kmsg.FindCoordinatorResponse](c, c.s.o.ID, find)
 		if err != nil {
 			return err
 		} else if found.ErrorCode != 0 {
-			return fault.FromCode(found.ErrorCode, found.ErrorMessage)
+			return operr.FromCode(found.ErrorCode, found.ErrorMessage)
 		}
 		resp, err := callBroker[R](c, metadata.BrokerID(found.NodeID), req)
 		if err != nil {
@@ -62,7 +62,7 @@ func (c *call) committedPositions(group string, t *metadata.Topic, positions map
 func (c *call) commit() error {
 	group := c.r.PathValue("group")
 	if !c.allows(acl.Read, acl.Group, group) {
-		return fault.WithMessage(kerr.GroupAuthorizationFailed,
+		return operr.WithMessage(kerr.GroupAuthorizationFailed,
 			c.user.Principal+" does not have the Read permission on group "+group)
 	}
 	if err := c.checkQuota(anyRequest); err != nil {

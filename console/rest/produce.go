@@ -34,7 +34,7 @@ const (
 
 // registry returns a client of the schema registry that has the user's permissions.
 func (c *call) registry() *schemaops.Client {
-	return schemaops.NewWithTransport(func(ctx context.Context, q private.SchemaRequest) (private.SchemaResponse, error) {
+	return schemaops.NewWithTransport(func(ctx context.Context, q kctlmsg.SchemaRequest) (kctlmsg.SchemaResponse, error) {
 		return c.s.o.Schemas(ctx, c.user, q), nil
 	}).LimitCache(parsedSchemaBytes)
 }
@@ -173,13 +173,13 @@ func (w *write) addLines(text []byte, encoder *recordops.Encoder, given *kgo.Rec
 	for line := range bytes.Lines(text) {
 		r, err := w.parseLine(line, encoder)
 		if errors.Is(err, errTooManyHeaders) {
-			return fault.Wrap(fmt.Sprint("line ", done+1), err)
+			return operr.Wrap(fmt.Sprint("line ", done+1), err)
 		} else if err != nil {
 			break
 		}
 		done, text = done+1, text[len(line):]
 		if err := add(r); err != nil {
-			return fault.Wrap(fmt.Sprint("line ", done), err)
+			return operr.Wrap(fmt.Sprint("line ", done), err)
 		}
 	}
 	rest := io.MultiReader(strings.NewReader(strings.Repeat("\n", done)), bytes.NewReader(textfile.ToUTF8(text)))
@@ -195,7 +195,7 @@ func (w *write) addLines(text []byte, encoder *recordops.Encoder, given *kgo.Rec
 			err = add(r)
 		}
 		if err != nil {
-			return fault.Wrap(fmt.Sprint("line ", objects.Line()), err)
+			return operr.Wrap(fmt.Sprint("line ", objects.Line()), err)
 		}
 	}
 	return nil

@@ -32,7 +32,7 @@ func (w *write) addPlainLines(text []byte, encoder *recordops.Encoder, given *kg
 		}
 		line = bytes.TrimSuffix(bytes.TrimSuffix(line, []byte("\n")), []byte("\r"))
 		if err := w.addValue(line, encoder, given); err != nil {
-			return fault.Wrap(fmt.Sprint("line ", number), err)
+			return operr.Wrap(fmt.Sprint("line ", number), err)
 		}
 	}
 	return nil
@@ -49,7 +49,7 @@ func (w *write) addElements(text []byte, encoder *recordops.Encoder, given *kgo.
 		for range p.Items() {
 			_, element := p.Compact()
 			if err = w.addValue(element, encoder, given); err != nil {
-				err = fault.Wrap(fmt.Sprintf("element [%d]", len(w.records)), err)
+				err = operr.Wrap(fmt.Sprintf("element [%d]", len(w.records)), err)
 				break
 			}
 		}

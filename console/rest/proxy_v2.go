@@ -27,7 +27,7 @@ const typeV2 = "application/vnd.kafka.v2+json"
 
 func unprocessable(code int, err error) error {
 	registryFailed := strings.HasPrefix(strconv.Itoa(schemaops.Code(err)), "5")
-	if registryFailed || fault.IsDenied(err) || kindOf(err) == fault.Timeout || errors.Is(err, context.Canceled) ||
+	if registryFailed || operr.IsDenied(err) || kindOf(err) == operr.Timeout || errors.Is(err, context.Canceled) ||
 		errors.Is(err, errNoMemory) {
 		return err
 	}
@@ -158,7 +158,7 @@ func (q *requestV2) addRecords(w *write, p *textfile.Parser, encoder *recordops.
 			err = w.add(r)
 		}
 		if err != nil {
-			return fault.Wrap(fmt.Sprintf("records[%d]", len(w.records)), err)
+			return operr.Wrap(fmt.Sprintf("records[%d]", len(w.records)), err)
 		}
 	}
 	if len(w.records) == 0 {
@@ -198,7 +198,7 @@ func (q *requestV2) encoder(w *write) (e *recordops.Encoder, err error) {
 func (c *call) register(registry *schemaops.Client, subject string, kind schema.Type, text string) (int32, error) {
 	v := state.Version{Subject: subject, Type: kind, Text: text}
 	v, err := registry.Register(c.ctx, v, false)
-	return v.ID, fault.Wrap("subject "+subject, err)
+	return v.ID, operr.Wrap("subject "+subject, err)
 }
 
 func byID(id int32) string {
@@ -222,11 +222,11 @@ func (q *requestV2) record(p *textfile.Parser, encoder *recordops.Encoder) (*kgo
 	err := q.c.readMembers(p, func(name string) any { return targets[name] })
 	key, badKey := q.format.bytes(given.Key)
 	value, badValue := q.format.bytes(given.Value)
-	if err := cmp.Or(err, fault.Wrap("key", badKey), fault.Wrap("value", badValue)); err != nil {
+	if err := cmp.Or(err, operr.Wrap("key", badKey), operr.Wrap("value", badValue)); err != nil {
 		return nil, unprocessable(0, err)
 	}
 	if key, err = q.c.normalizeJSONKey(q.format, key); err != nil {
-		return nil, fault.Wrap("key", err)
+		return nil, operr.Wrap("key", err)
 	}
 	r := &kgo.Record{Key: key, Value: value, Headers: given.Headers.list, Partition: given.Partition}
 	if q.partition >= 0 && (r.Partition == -1 || !q.c.confluent) {

@@ -206,7 +206,7 @@ func (s *streamV3) awaitQuota() {
 	if s.exhausted() {
 		return
 	}
-	for delay := s.c.throttleTimeLeft(kmsg.Produce); delay > 0 && tick.Sleep(s.c.ctx.Done(), min(delay, time.Second)); {
+	for delay := s.c.throttleTimeLeft(kmsg.Produce); delay > 0 && timeutil.Sleep(s.c.ctx.Done(), min(delay, time.Second)); {
 		delay = s.c.throttleTimeLeft(kmsg.Produce)
 	}
 }
@@ -318,10 +318,10 @@ func (s *streamV3) add(w *write, given *recordV3) (result *resultV3, err error) 
 	r := &given.record
 	result = &resultV3{ErrorCode: http.StatusOK, ClusterID: s.cluster, TopicName: s.topic.Name}
 	if r.Key, result.Key, err = s.encode(given.key, "key"); err != nil {
-		return nil, fault.Wrap("key", err)
+		return nil, operr.Wrap("key", err)
 	}
 	if r.Value, result.Value, err = s.encode(given.value, "value"); err != nil {
-		return nil, fault.Wrap("value", err)
+		return nil, operr.Wrap("value", err)
 	}
 	err = w.add(r)
 	result.created = r.Timestamp
@@ -394,5 +394,5 @@ func (s *streamV3) schemaOf(d *dataV3, subject string, kind schema.Type) (v stat
 	if err == nil && s.c.confluent && d.Subject != "" && v.Subject != subject {
 		_, err = s.registry.Lookup(s.c.ctx, subject, v.Schema, false) // it fails unless the subject is an alias
 	}
-	return v, fault.Wrap(fmt.Sprint("schema id ", id), err)
+	return v, operr.Wrap(fmt.Sprint("schema id ", id), err)
 }

@@ -53,7 +53,7 @@ func (c *call) read() error {
 		return e
 	}
 	defer c.s.readers.Release(c.user.Principal)
-	lobby.Exempt(c.ctx)
+	preauth.Exempt(c.ctx)
 	ctx, cancel := context.WithCancel(c.ctx)
 	defer context.AfterFunc(c.s.stopping, cancel)()
 	c.ctx = ctx
@@ -200,12 +200,12 @@ func (f *fetcher) resolveStartOffsets(start string, wanted []int32) error {
 
 // offsetsAt finds the first record at or after a time in each log, or else its end.
 func (f *fetcher) offsetsAt(text string, logs []ops.PartitionLog, into map[ops.TopicPartition]int64) error {
-	at, err := timetext.Time(text, time.Now())
+	at, err := timeparse.Time(text, time.Now())
 	if err != nil {
 		return invalid("start: %v", err)
 	}
-	if timetext.MayBeSecondsOrYear(text) {
-		f.c.warn(timetext.WrongUnitWarning, "start="+text)
+	if timeparse.MayBeSecondsOrYear(text) {
+		f.c.warn(timeparse.WrongUnitWarning, "start="+text)
 	}
 	var partitions []int32
 	for _, g := range logs {

@@ -17,7 +17,7 @@ import (
 
 const (
 	maxBodyBytes   = 8 << 20
-	smallBodyBytes = stall.SmallBodyBytes
+	smallBodyBytes = slowclient.SmallBodyBytes
 	// bodyCost is how many copies of a body exist at once: the body, its batches, and a Produce
 	// request.
 	bodyCost      = 3
@@ -26,7 +26,9 @@ const (
 )
 
 // send writes a part of the response, and flushes it.
-func (c *call) send(text []byte) error { return stall.Send(c.ctx, c.w, text, c.s.o.Memory.HTTP.Pages) }
+func (c *call) send(text []byte) error {
+	return slowclient.Send(c.ctx, c.w, text, c.s.o.Memory.HTTP.Pages)
+}
 
 var errNoMemory = &apiError{status: http.StatusServiceUnavailable, text: "the broker does not currently have enough " +
 	"free memory for this request"}
@@ -54,7 +56,7 @@ type body struct {
 	gzipped     bool
 	unzip       *gzip.Reader // from the first read on
 	reservation memory.Reservation
-	watchdog    *stall.Watchdog
+	watchdog    *slowclient.Watchdog
 	large       bool // the memory for a body above smallBodyBytes is reserved
 	ended       bool
 }
@@ -76,7 +78,7 @@ func (b *body) start() {
 	_ = control.SetReadDeadline(time.Now().Add(bodyTimeout)) // the read reports a closed connection
 	b.reservation.Release()
 	b.read, b.received, b.large = 0, 0, false
-	b.watchdog = stall.Watch(b.c.ctx, control.SetReadDeadline)
+	b.watchdog = slowclient.Watch(b.c.ctx, control.SetReadDeadline)
 }
 
 func (b *body) Read(p []byte) (int, error) {
@@ -139,7 +141,7 @@ func (b *body) reserveFullSize() (err error) {
 	if b.reservation, err = b.c.reserveMemory(pool, bodyCost*int(size)); err != nil {
 		return err
 	}
-	b.large, b.watchdog = true, stall.Watch(b.c.ctx, http.NewResponseController(b.c.w).SetReadDeadline, pool)
+	b.large, b.watchdog = true, slowclient.Watch(b.c.ctx, http.NewResponseController(b.c.w).SetReadDeadline, pool)
 	return nil
 }
 

@@ -29,7 +29,7 @@ const (
 // responseBuffer buffers the text of a response: one page of records, or a stream's next events.
 type responseBuffer struct {
 	memory  *memory.Budget
-	readers *fair.Slots // the broker's reads and streams, including this one
+	readers *fairshare.Slots // the broker's reads and streams, including this one
 	events  bool
 	codec   *recordops.Codec // nil: records are not decoded
 	left    int              // how many more records the text may take

@@ -1,7 +1,7 @@
 // Package rest serves records over HTTP: Karst's stateless /v1 API, and the produce calls of
 // Confluent's REST Proxy. docs/http.md describes both.
 //
-// Records travel as Kafka requests of the user, through package relay, so ACLs, quotas, validation
+// Records travel as Kafka requests of the user, through package userconn, so ACLs, quotas, validation
 // and the audit log apply as on any listener. The requests use plain connections and not a
 // client library: its producer would put the records of different callers into one batch, so that
 // they fail together, and its consumer reads ahead into memory that no budget counts.
@@ -40,7 +40,7 @@ import (
 
 const (
 	// MaxReaders is the most reads and streams that a broker serves at a time, apart from the
-	// reserve of package fair.
+	// reserve of package fairshare.
 	MaxReaders = 1000
 
 	clientID = "karst-http"
@@ -64,7 +64,7 @@ type Options struct {
 	Memory     *memory.Budget
 	Readers    int // at most MaxReaders
 	// Schemas answers a call of the schema registry, with the permissions of a user.
-	Schemas func(context.Context, User, private.SchemaRequest) private.SchemaResponse
+	Schemas func(context.Context, User, kctlmsg.SchemaRequest) kctlmsg.SchemaResponse
 }
 
 // User identifies the sender of a request.
@@ -84,7 +84,7 @@ type Service struct {
 	throttles throttles
 	buffers   sync.Pool // of *[]byte, for fetch responses
 
-	readers fair.Slots
+	readers fairshare.Slots
 	keyless atomic.Uint32 // counts writes, to choose the partition of records without a key
 	// keyed partitions by Java's murmur2 hash. It is used only for records with a key, for which it
 	// keeps no state.

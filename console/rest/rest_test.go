@@ -133,7 +133,7 @@ func TestStalledStreamsAreCountedAndClosedAfterAMinute(t *testing.T) {
 		for range r.service.o.Readers {
 			r.response(r.begin("GET "+recordsPath, 0, acceptEvents))
 		}
-		time.Sleep(stall.IdleTimeout - time.Second)
+		time.Sleep(slowclient.IdleTimeout - time.Second)
 		r.expect("GET "+recordsPath, "", 429, "limit of 4 concurrent")
 		r.expect("GET "+recordsPath, "", 200, `"offset":0`, "User: User:bob") // from the reserve
 		r.expect("GET "+recordsPath, "", 200, "retry: 1000", acceptEvents, "Last-Event-ID: x")
@@ -154,7 +154,7 @@ func TestStalledStreamsAreEvictedUnderMemoryPressure(t *testing.T) {
 			t.Errorf("%d wait, and %d of %d bytes are used", pages.Waiting(), pages.Used(), pages.Size())
 		}
 		r.expect("POST "+recordsPath, "writes have their own pool", 200, "offset")
-		if _, took := r.expect("GET "+recordsPath, "", 200, `"offset":0`); took > 3*stall.Grace {
+		if _, took := r.expect("GET "+recordsPath, "", 200, `"offset":0`); took > 3*slowclient.Grace {
 			t.Errorf("a page has waited %v", took)
 		}
 	})
@@ -174,7 +174,7 @@ func TestSlowUploadsAreEvictedAndSmallOnesDoNotWait(t *testing.T) {
 			t.Errorf("a small body has waited %v", took)
 		}
 		_, took := r.expect("POST "+recordsPath, strings.Repeat("x", 100_000), 200, "offset")
-		if took == 0 || took > stall.CheckInterval {
+		if took == 0 || took > slowclient.CheckInterval {
 			t.Errorf("a large body has waited %v", took)
 		}
 		for _, c := range []net.Conn{large, hardlyBegun} {

@@ -23,9 +23,9 @@ func (b readOnlyRegistry) Read(_ context.Context, _ bool, query func(state.View)
 
 func (r *fixture) addRegistry() readOnlyRegistry {
 	b := readOnlyRegistry{state: state.New(schema.MaxCacheBytes)}
-	r.service.o.Schemas = func(ctx context.Context, _ User, q private.SchemaRequest) private.SchemaResponse {
+	r.service.o.Schemas = func(ctx context.Context, _ User, q kctlmsg.SchemaRequest) kctlmsg.SchemaResponse {
 		a := api.Serve(ctx, b, api.Call{Method: q.Method, URI: q.URI})
-		return private.SchemaResponse{Status: a.Status, Body: a.Body}
+		return kctlmsg.SchemaResponse{Status: a.Status, Body: a.Body}
 	}
 	return b
 }

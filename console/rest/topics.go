@@ -149,5 +149,5 @@ func partitionError(partition int32, code int16, message *string) error {
 	if code == kerr.UnknownTopicOrPartition.Code {
 		return noLeader(partition)
 	}
-	return fault.FromCode(code, message)
+	return operr.FromCode(code, message)
 }

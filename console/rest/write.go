@@ -257,7 +257,7 @@ func (w *write) send() (err error) {
 			}
 		}
 		if retries {
-			tick.Sleep(ctx.Done(), retryBackoff)
+			timeutil.Sleep(ctx.Done(), retryBackoff)
 		}
 	}
 	return nil
@@ -319,7 +319,7 @@ func (w *write) sendNextBatches(ctx context.Context) {
 }
 
 func noLeader(partition int32) error {
-	return fault.WithMessage(kerr.LeaderNotAvailable, fmt.Sprintf("partition %d has no leader", partition))
+	return operr.WithMessage(kerr.LeaderNotAvailable, fmt.Sprintf("partition %d has no leader", partition))
 }
 
 // readOutcomes reads a leader's response, and notes the outcome of each batch that was sent to it.
@@ -330,7 +330,7 @@ func (w *write) readOutcomes(l *brokerConn, sent []kmsg.ProduceRequestTopicParti
 		err = w.c.receive(l, resp, nil)
 	}
 	if err == nil && (len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != len(sent)) {
-		err = fault.ErrNoResult
+		err = operr.ErrNoResult
 	}
 	for i, p := range sent {
 		ch := w.chunks[p.Partition][0]
@@ -417,7 +417,7 @@ func (w *write) retryWithoutRejected(partition int32) error {
 			}
 		}
 		if err := errors.Join(err, reader.Err()); err != nil {
-			return fault.Wrap("cannot retry the remaining records of a rejected batch", err)
+			return operr.Wrap("cannot retry the remaining records of a rejected batch", err)
 		}
 	}
 	ch.batch, ch.records = nil, nil

@@ -30,11 +30,11 @@ func (s *Subscription) Has(topic string) bool {
 type Member struct {
 	ID, InstanceID, Rack string
 	Subscription         *Subscription
-	Previous             roster.Partitions // its last target
+	Previous             membership.Partitions // its last target
 }
 
 // Func gives every partition to one subscriber. It returns the targets in the order of the members.
-type Func func(topics []Topic, members []Member) []roster.Partitions
+type Func func(topics []Topic, members []Member) []membership.Partitions
 
 // ByName holds the assignors under the names that clients use.
 var ByName = map[string]Func{"uniform": Uniform, "range": Range}
@@ -46,7 +46,7 @@ type member struct {
 	*Member
 	rack   rackSet
 	load   int
-	target roster.Partitions
+	target membership.Partitions
 }
 
 // subscriptionClass is a set of members that share a subscription.
@@ -92,7 +92,7 @@ func newAssignmentInput(topics []Topic, members []Member) *assignmentInput {
 	}
 	racks, classes := map[string]rackSet{}, map[*Subscription]*subscriptionClass{}
 	for i := range members {
-		m := &member{Member: &members[i], target: roster.Partitions{}}
+		m := &member{Member: &members[i], target: membership.Partitions{}}
 		if m.Rack != "" && racks[m.Rack] == 0 {
 			racks[m.Rack] = 1 << len(racks)
 		}
@@ -149,13 +149,13 @@ func (t *topic) leastLoaded(racks rackSet) (best *member) {
 	return best
 }
 
-func (pr *assignmentInput) targets() []roster.Partitions {
+func (pr *assignmentInput) targets() []membership.Partitions {
 	for _, t := range pr.topics {
 		for i, p := range t.partitions {
 			p.owner.target.Add(t.ID, int32(i))
 		}
 	}
-	out := make([]roster.Partitions, len(pr.members))
+	out := make([]membership.Partitions, len(pr.members))
 	for i, m := range pr.members {
 		out[i] = m.target
 	}

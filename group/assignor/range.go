@@ -10,7 +10,7 @@ import (
 
 // Range divides each topic into ranges of neighbouring partitions, one for each subscriber. Topics with the same subscribers
 // and partition count are divided alike, so that a member can join them by key. Racks may break up the ranges.
-func Range(topics []Topic, members []Member) []roster.Partitions {
+func Range(topics []Topic, members []Member) []membership.Partitions {
 	pr := newAssignmentInput(topics, members)
 	bundles := map[string][]*topic{}
 	for _, t := range pr.topics {

@@ -8,7 +8,7 @@ import (
 
 // Uniform spreads all partitions evenly: no member has two more than another member that could take one of them. With equal
 // subscriptions and no racks, it moves the fewest partitions possible.
-func Uniform(topics []Topic, members []Member) []roster.Partitions {
+func Uniform(topics []Topic, members []Member) []membership.Partitions {
 	pr := newAssignmentInput(topics, members)
 	var all []*partition
 	for _, t := range pr.topics {

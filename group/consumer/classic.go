@@ -70,7 +70,7 @@ func (g *Group) classicJoin(s *group.Step, r *group.Join) error {
 	return g.UpdateTarget(s, m, 0, g.planAssignment, func(s *group.Step) error {
 		classic.joining = false
 		g.reconcile(s, m, sub.owned)
-		g.SetRebalanceTimer(s.Now, m, m.State == roster.UnrevokedPartitions)
+		g.SetRebalanceTimer(s.Now, m, m.State == membership.UnrevokedPartitions)
 		g.SetRebalanceTimer(s.Now, m, true) // for its SyncGroup
 		s.Respond(&group.JoinResponse{MemberID: m.ID, Generation: m.Epoch, ProtocolType: protocolType, Protocol: r.Protocols[0].Name})
 		g.maybeDowngrade(s)
@@ -91,7 +91,7 @@ func (g *Group) admitClassic(s *group.Step, r *group.Join) (*member, error) {
 	} else if _, err := g.Find(id, ""); err == nil || r.InstanceID != "" {
 		return g.findClassic(id, r.InstanceID)
 	}
-	m, _, err := g.Admit(s, roster.Caller{MemberID: id, InstanceID: r.InstanceID}, nil, g.config().MaxSize)
+	m, _, err := g.Admit(s, membership.Caller{MemberID: id, InstanceID: r.InstanceID}, nil, g.config().MaxSize)
 	return m, err
 }
 
@@ -104,7 +104,7 @@ func (g *Group) findClassic(memberID, instanceID string) (*member, error) {
 }
 
 // renewClassicSession checks the caller of a SyncGroup or Heartbeat and renews its session.
-func (g *Group) renewClassicSession(s *group.Step, c roster.Caller) (*member, error) {
+func (g *Group) renewClassicSession(s *group.Step, c membership.Caller) (*member, error) {
 	m, err := g.findClassic(c.MemberID, c.InstanceID)
 	switch {
 	case err != nil:
@@ -119,7 +119,7 @@ func (g *Group) renewClassicSession(s *group.Step, c roster.Caller) (*member, er
 }
 
 func (g *Group) classicSync(s *group.Step, r *group.Sync) error {
-	m, err := g.renewClassicSession(s, roster.Caller{MemberID: r.MemberID, InstanceID: r.InstanceID, Epoch: r.Generation})
+	m, err := g.renewClassicSession(s, membership.Caller{MemberID: r.MemberID, InstanceID: r.InstanceID, Epoch: r.Generation})
 	if err != nil {
 		return err
 	}
@@ -128,16 +128,16 @@ func (g *Group) classicSync(s *group.Step, r *group.Sync) error {
 	case cmp.Or(r.ProtocolType, protocolType) != protocolType ||
 		!slices.Contains(m.Data.classic.protocolNames(), protocol):
 		return group.ErrInconsistentProtocol
-	case m.Epoch < g.TargetEpoch && m.State != roster.UnrevokedPartitions:
+	case m.Epoch < g.TargetEpoch && m.State != membership.UnrevokedPartitions:
 		return group.ErrRebalanceInProgress
 	}
-	g.SetRebalanceTimer(s.Now, m, m.State == roster.UnrevokedPartitions)
+	g.SetRebalanceTimer(s.Now, m, m.State == membership.UnrevokedPartitions)
 	s.Respond(&group.SyncResponse{ProtocolType: protocolType, Protocol: protocol, Assignment: encodeAssignment(m, g.cluster.Image())})
 	return nil
 }
 
 func (g *Group) classicHeartbeat(s *group.Step, r *group.Heartbeat) error {
-	m, err := g.renewClassicSession(s, roster.Caller{MemberID: r.MemberID, InstanceID: r.InstanceID, Epoch: r.Generation})
+	m, err := g.renewClassicSession(s, membership.Caller{MemberID: r.MemberID, InstanceID: r.InstanceID, Epoch: r.Generation})
 	if err != nil {
 		return err
 	}
@@ -153,7 +153,7 @@ func (g *Group) classicHeartbeat(s *group.Step, r *group.Heartbeat) error {
 // mustRejoin reports whether a classic member must be told to rejoin. A member that waits for
 // partitions rejoins only once, when all of them are free.
 func (g *Group) mustRejoin(m *member) bool {
-	if m.Epoch < g.Epoch || m.State == roster.UnrevokedPartitions {
+	if m.Epoch < g.Epoch || m.State == membership.UnrevokedPartitions {
 		return true
 	}
 	for topic, p := range m.Target.Minus(m.Assigned).All() {
@@ -161,7 +161,7 @@ func (g *Group) mustRejoin(m *member) bool {
 			return false
 		}
 	}
-	return m.State == roster.UnreleasedPartitions
+	return m.State == membership.UnreleasedPartitions
 }
 
 // classicLeave also removes members of the consumer protocol: administrators' tools use LeaveGroup for all.

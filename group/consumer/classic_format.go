@@ -12,8 +12,8 @@ import (
 // classicSubscription is a ConsumerProtocolSubscription, the metadata in a consumer's JoinGroup.
 type classicSubscription struct {
 	topics []string
-	owned  roster.Partitions // version 1 and up; empty for eager members, which give up everything before they join
-	rack   string            // version 3 and up
+	owned  membership.Partitions // version 1 and up; empty for eager members, which give up everything before they join
+	rack   string                // version 3 and up
 }
 
 // classicVersion is the newest known version of subscriptions and assignments. Later ones may only append fields.
@@ -25,7 +25,7 @@ func decodeSubscription(data []byte, im *metadata.Image) (classicSubscription, e
 	if version < 0 {
 		r.Fail("negative version")
 	}
-	sub := classicSubscription{topics: sortedUnique(r.Strings()), owned: roster.Partitions{}}
+	sub := classicSubscription{topics: sortedUnique(r.Strings()), owned: membership.Partitions{}}
 	r.Bytes()                            // the assignor's user data
 	if version >= 1 && len(r.Rest) > 0 { // kafkajs and kafka-go write version 1 with the fields of version 0
 		sub.owned = readNamedPartitions(r, im)
@@ -41,9 +41,9 @@ func decodeSubscription(data []byte, im *metadata.Image) (classicSubscription, e
 }
 
 // decodeAssignment reads a ConsumerProtocolAssignment, the answer to a consumer's SyncGroup.
-func decodeAssignment(data []byte, im *metadata.Image) (roster.Partitions, error) {
+func decodeAssignment(data []byte, im *metadata.Image) (membership.Partitions, error) {
 	if len(data) == 0 {
-		return roster.Partitions{}, nil
+		return membership.Partitions{}, nil
 	}
 	r := &codec.Reader{Rest: data}
 	r.Int16()
@@ -59,13 +59,13 @@ func decodeAssignment(data []byte, im *metadata.Image) (roster.Partitions, error
 
 // readNamedPartitions reads a list of topic names with their partitions. It leaves out topics that
 // do not exist.
-func readNamedPartitions(r *codec.Reader, im *metadata.Image) roster.Partitions {
+func readNamedPartitions(r *codec.Reader, im *metadata.Image) membership.Partitions {
 	lists := map[string][]int32{}
 	for range r.ArrayLen(6) {
 		name := r.String()
 		lists[name] = append(lists[name], r.Int32s()...)
 	}
-	set := roster.Partitions{}
+	set := membership.Partitions{}
 	for name, partitions := range lists {
 		if t, ok := im.Topic(name); ok {
 			set.Add(t.ID, partitions...)
@@ -78,7 +78,7 @@ func readNamedPartitions(r *codec.Reader, im *metadata.Image) roster.Partitions 
 func encodeAssignment(m *member, im *metadata.Image) []byte {
 	var topics codec.Writer
 	var count int32
-	for _, id := range roster.TopicIDs(m.Assigned) {
+	for _, id := range membership.TopicIDs(m.Assigned) {
 		if t, ok := im.TopicByID(id); ok {
 			count++
 			topics = topics.PlainString(t.Name).Int32(int32(len(m.Assigned[id])))

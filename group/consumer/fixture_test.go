@@ -174,7 +174,7 @@ func (r *fixture) request(h *Heartbeat) group.Request {
 
 // The classic formats come from franz-go here, so that the tests do not read them with the code that writes them.
 
-func (r *fixture) subscription(topics []string, owned roster.Partitions, generation int32) []group.Protocol {
+func (r *fixture) subscription(topics []string, owned membership.Partitions, generation int32) []group.Protocol {
 	m := kmsg.ConsumerMemberMetadata{Version: 3, Topics: topics, Generation: generation, UserData: []byte{byte(r.im.Index())}}
 	for _, t := range r.named(owned) {
 		m.OwnedPartitions = append(m.OwnedPartitions, kmsg.ConsumerMemberMetadataOwnedPartition(t))
@@ -182,24 +182,24 @@ func (r *fixture) subscription(topics []string, owned roster.Partitions, generat
 	return []group.Protocol{{Name: "sticky", Metadata: m.AppendTo(nil)}}
 }
 
-func (r *fixture) named(set roster.Partitions) (out []kmsg.ConsumerMemberAssignmentTopic) {
-	for _, id := range roster.TopicIDs(set) {
+func (r *fixture) named(set membership.Partitions) (out []kmsg.ConsumerMemberAssignmentTopic) {
+	for _, id := range membership.TopicIDs(set) {
 		t, _ := r.im.TopicByID(id)
 		out = append(out, kmsg.ConsumerMemberAssignmentTopic{Topic: t.Name, Partitions: set[id]})
 	}
 	return out
 }
 
-func (r *fixture) assignment(set roster.Partitions) []byte {
+func (r *fixture) assignment(set membership.Partitions) []byte {
 	return (&kmsg.ConsumerMemberAssignment{Topics: r.named(set)}).AppendTo(nil)
 }
 
-func (r *fixture) assigned(a *group.SyncResponse) roster.Partitions {
+func (r *fixture) assigned(a *group.SyncResponse) membership.Partitions {
 	var in kmsg.ConsumerMemberAssignment
 	if err := in.ReadFrom(a.Assignment); err != nil && len(a.Assignment) > 0 {
 		r.t.Fatal(err)
 	}
-	set := roster.Partitions{}
+	set := membership.Partitions{}
 	for _, topic := range in.Topics {
 		t, _ := r.im.Topic(topic.Topic)
 		set.Add(t.ID, topic.Partitions...)

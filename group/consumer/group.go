@@ -1,7 +1,7 @@
 // Package consumer is the membership of a group with the consumer protocol (KIP-848), in which the broker assigns the
 // partitions. The group also serves members of the classic protocol, so an application can change protocols while it runs.
 //
-// The package is pure. See group.Membership for how its decisions reach the log, and package roster for the epochs.
+// The package is pure. See group.Membership for how its decisions reach the log, and package membership for the epochs.
 package consumer
 
 import (
@@ -25,7 +25,7 @@ type Cluster struct {
 
 // Group holds the members of one consumer group.
 type Group struct {
-	*roster.Tracker[uuid.UUID, memberDetails]
+	*membership.Tracker[uuid.UUID, memberDetails]
 
 	id             string
 	cluster        Cluster
@@ -36,7 +36,7 @@ type Group struct {
 	classicMembers int                 // members of the classic protocol
 }
 
-type member = roster.Member[uuid.UUID, memberDetails]
+type member = membership.Member[uuid.UUID, memberDetails]
 
 // memberDetails holds the data that only members of consumer groups have.
 type memberDetails struct {
@@ -73,7 +73,7 @@ func (c Cluster) Load(id string, now group.Now, rs group.Records) group.Membersh
 	g := &Group{id: id, cluster: c}
 	var epoch int32
 	epoch, g.topics.hash = decodeGroup(rs[group.Key{Type: typeGroup}])
-	g.Tracker = roster.Load(roster.Schema[uuid.UUID, memberDetails]{
+	g.Tracker = membership.Load(membership.Schema[uuid.UUID, memberDetails]{
 		Member: memberCodec, Target: targetCodec, Current: currentCodec, TargetEpochType: typeTargetEpoch,
 		SaveGroup: g.saveGroupEpoch, Session: g.sessionTimeout,
 		Replaceable: func(m *member) bool { return m.Data.classic != nil },
@@ -237,7 +237,7 @@ type MemberDescription struct {
 	Classic                                      bool
 	Topics                                       []string
 	Regex                                        string
-	Assigned, Target                             roster.Partitions
+	Assigned, Target                             membership.Partitions
 }
 
 // Describe lists the members by id.

@@ -40,7 +40,7 @@ func (r *fixture) call(q group.Request, want error) (resp group.Response) {
 }
 
 func joining(id string, topics ...string) *Heartbeat {
-	return &Heartbeat{MemberID: id, RebalanceTimeout: time.Minute, Topics: topics, Owned: roster.Partitions{}}
+	return &Heartbeat{MemberID: id, RebalanceTimeout: time.Minute, Topics: topics, Owned: membership.Partitions{}}
 }
 
 // heartbeat sends h, and updates it as a member would that follows its assignment at once.
@@ -66,7 +66,7 @@ func (r *fixture) settle(members ...*Heartbeat) {
 
 func (r *fixture) equal(got any, want string) {
 	r.t.Helper()
-	if set, ok := got.(roster.Partitions); ok {
+	if set, ok := got.(membership.Partitions); ok {
 		got = r.named(set)
 	}
 	if fmt.Sprint(got) != want {
@@ -74,7 +74,7 @@ func (r *fixture) equal(got any, want string) {
 	}
 }
 
-func (r *fixture) joinClassic(id string, owned roster.Partitions) *group.Join {
+func (r *fixture) joinClassic(id string, owned membership.Partitions) *group.Join {
 	return &group.Join{MemberID: id, ProtocolType: "consumer", Protocols: r.subscription([]string{"a"}, owned, 0), SessionTimeout: time.Minute}
 }
 
@@ -99,7 +99,7 @@ func TestFencing(t *testing.T) {
 	r.call(r.request(twin), group.ErrUnreleasedInstance)
 	m.Epoch++
 	r.call(r.request(m), group.ErrFencedEpoch)
-	r.heartbeat(&Heartbeat{MemberID: "m", Epoch: roster.StaticLeaveEpoch})
+	r.heartbeat(&Heartbeat{MemberID: "m", Epoch: membership.StaticLeaveEpoch})
 	r.failOver()
 	r.equal(r.heartbeat(twin).Assignment, "[{a [0 1 2 3]}]")
 	r.equal(twin.Epoch, "2")
@@ -221,21 +221,21 @@ func TestRegexMatchesWhatEachMemberMayDescribe(t *testing.T) {
 
 func TestUpgradeWithAPartitionAssignedTwice(t *testing.T) {
 	r, a := start(t)
-	r.classicGroup("consumer", r.assignment(roster.Partitions{a: {0, 1, 2}}), r.assignment(roster.Partitions{a: {2, 3}}))
+	r.classicGroup("consumer", r.assignment(membership.Partitions{a: {0, 1, 2}}), r.assignment(membership.Partitions{a: {2, 3}}))
 	m := joining("m", "a")
 	r.heartbeat(m)
 	r.failOver()
-	r.call(r.joinClassic("c0", roster.Partitions{a: {0, 1}}), nil)
+	r.call(r.joinClassic("c0", membership.Partitions{a: {0, 1}}), nil)
 	r.equal(r.heartbeat(m).Assignment, "[]") // c1 still reads partition 2
 	r.call(&group.Heartbeat{MemberID: "c1", Generation: 7}, group.ErrRebalanceInProgress)
-	r.call(r.joinClassic("c1", roster.Partitions{a: {3}}), nil)
+	r.call(r.joinClassic("c1", membership.Partitions{a: {3}}), nil)
 	r.equal(r.heartbeat(m).Assignment, "[{a [2]}]")
 }
 
 func TestUpgradeInTheMiddleOfACooperativeRebalance(t *testing.T) {
 	r, a := start(t)
-	j := r.call(r.joinClassic("", roster.Partitions{a: {0, 1, 2, 3}}), nil).(*group.JoinResponse)
-	kept := roster.Partitions{a: {0, 1}}
+	j := r.call(r.joinClassic("", membership.Partitions{a: {0, 1, 2, 3}}), nil).(*group.JoinResponse)
+	kept := membership.Partitions{a: {0, 1}}
 	assignments := []group.Assignment{{MemberID: j.MemberID, Data: r.assignment(kept)}}
 	r.call(&group.Sync{MemberID: j.MemberID, Generation: j.Generation, Assignments: assignments}, nil)
 	m := joining("m", "a")
@@ -275,7 +275,7 @@ func TestMigrationPolicy(t *testing.T) {
 		m := joining("m", "a")
 		r.settle(m)
 		r.call(r.joinClassic("c", nil), map[string]error{"disabled": group.ErrInconsistentProtocol}[policy])
-		m.Epoch = roster.LeaveEpoch
+		m.Epoch = membership.LeaveEpoch
 		r.heartbeat(m)
 		r.failOver()
 		r.equal(fmt.Sprint(r.g.Type(), r.g.State()), want)
@@ -306,7 +306,7 @@ func TestOffsetsExpire(t *testing.T) {
 		return fmt.Sprint(r.g.State(), len(r.g.Offsets()), r.g.IsRemovable())
 	}
 	r.equal(after(time.Hour), "Stable 1 false")
-	m.Epoch = roster.LeaveEpoch
+	m.Epoch = membership.LeaveEpoch
 	r.heartbeat(m)
 	r.equal(after(time.Hour-time.Second), "Empty 1 false")
 	r.equal(after(time.Second), "Dead 0 true")

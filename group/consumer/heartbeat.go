@@ -16,21 +16,21 @@ import (
 
 // Heartbeat is ConsumerGroupHeartbeat (68). Fields that are nil, empty strings or negative are unchanged.
 type Heartbeat struct {
-	roster.Caller
+	membership.Caller
 	RackID, ClientID, ClientHost string
 	Connection                   string // differs between connections
 	Permissions                  Permissions
 	RebalanceTimeout             time.Duration
 	Topics                       []string
 	Regex, Assignor              *string
-	Owned                        roster.Partitions
+	Owned                        membership.Partitions
 }
 
 // HeartbeatResponse answers Heartbeat.
 type HeartbeatResponse struct {
 	Epoch      int32
 	Interval   time.Duration
-	Assignment roster.Partitions // nil: unchanged
+	Assignment membership.Partitions // nil: unchanged
 }
 
 // Request checks what does not depend on the group, outside its lock, and wraps the heartbeat for group.Group.Decide.
@@ -47,16 +47,16 @@ func (r *Heartbeat) Request(c *config.ConsumerGroup) (*group.MembershipRequest, 
 		}
 	}
 	r.Topics = sortedUnique(r.Topics)
-	return &group.MembershipRequest{Type: group.Consumer, Create: r.Epoch == roster.JoinEpoch, Body: r}, nil
+	return &group.MembershipRequest{Type: group.Consumer, Create: r.Epoch == membership.JoinEpoch, Body: r}, nil
 }
 
 func (r *Heartbeat) validationProblem() string {
 	switch {
 	case strings.TrimSpace(r.MemberID) == "":
 		return "the member id is empty"
-	case r.Epoch < roster.StaticLeaveEpoch:
+	case r.Epoch < membership.StaticLeaveEpoch:
 		return "the member epoch is below -2"
-	case r.Epoch != roster.JoinEpoch:
+	case r.Epoch != membership.JoinEpoch:
 		return ""
 	case r.RebalanceTimeout < 0:
 		return "a joining member must specify its rebalance timeout"
@@ -77,7 +77,7 @@ func (r *Heartbeat) hasAllFields() bool {
 // appliedTo returns the member's earlier settings c, updated with the fields that the heartbeat
 // sets. A joining member starts from empty settings.
 func (r *Heartbeat) appliedTo(c memberSettings) memberSettings {
-	if r.Epoch == roster.JoinEpoch {
+	if r.Epoch == membership.JoinEpoch {
 		c = memberSettings{}
 	}
 	if r.Topics != nil {
@@ -95,9 +95,9 @@ func (r *Heartbeat) appliedTo(c memberSettings) memberSettings {
 func (g *Group) heartbeat(s *group.Step, r *Heartbeat) error {
 	known, _ := g.Find(r.MemberID, "")
 	switch {
-	case known != nil && known.Data.classic != nil && r.Epoch != roster.JoinEpoch:
+	case known != nil && known.Data.classic != nil && r.Epoch != membership.JoinEpoch:
 		return group.ErrUnknownMember
-	case r.Epoch == roster.StaticLeaveEpoch && r.InstanceID == "" && (known == nil || known.InstanceID == ""):
+	case r.Epoch == membership.StaticLeaveEpoch && r.InstanceID == "" && (known == nil || known.InstanceID == ""):
 		// Kafka also refuses a static member that omits its instance id here, as franz-go does.
 		return fmt.Errorf("%w: only a static member can leave with epoch -2", group.ErrInvalidRequest)
 	case r.Epoch < 0:
@@ -170,7 +170,7 @@ func (g *Group) bumpIfTopicsChanged(s *group.Step) {
 
 // reconcile moves a member toward its target assignment. Topics that the member no longer
 // subscribes to are taken away at once, without waiting for the next target.
-func (g *Group) reconcile(s *group.Step, m *member, owned roster.Partitions) (send bool) {
+func (g *Group) reconcile(s *group.Step, m *member, owned membership.Partitions) (send bool) {
 	if g.Epoch == g.TargetEpoch {
 		return g.Reconcile(s, m, owned, nil)
 	}
@@ -181,11 +181,11 @@ func (g *Group) reconcile(s *group.Step, m *member, owned roster.Partitions) (se
 	})
 }
 
-func (g *Group) planAssignment(members []*member) func() []roster.Partitions {
+func (g *Group) planAssignment(members []*member) func() []membership.Partitions {
 	in := make([]assignor.Member, len(members))
 	for i, m := range members {
 		in[i] = assignor.Member{ID: m.ID, InstanceID: m.InstanceID, Rack: m.RackID, Subscription: m.Data.subscription, Previous: m.Target}
 	}
 	assign, topics := assignor.ByName[g.Assignor()], g.topics.snapshot()
-	return func() []roster.Partitions { return assign(topics, in) }
+	return func() []membership.Partitions { return assign(topics, in) }
 }

@@ -34,7 +34,7 @@ func TestSmallGroupHeapUsageIsBounded(t *testing.T) {
 				MemberIDSuffix: member, ProtocolType: "consumer", Protocols: r.subscription([]string{"orders"}, nil, -1),
 				SessionTimeout: time.Minute,
 			}).(*group.JoinResponse)
-			all := r.assignment(roster.Partitions{id: {0, 1, 2, 3, 4, 5, 6, 7, 8, 9}})
+			all := r.assignment(membership.Partitions{id: {0, 1, 2, 3, 4, 5, 6, 7, 8, 9}})
 			ask(&group.Sync{
 				MemberID: a.MemberID, Generation: a.Generation,
 				Assignments: []group.Assignment{{MemberID: a.MemberID, Data: all}},
@@ -42,7 +42,7 @@ func TestSmallGroupHeapUsageIsBounded(t *testing.T) {
 			return a.MemberID, a.Generation
 		},
 		"consumer": func(member string) (string, int32) {
-			h := &Heartbeat{MemberID: member, Topics: []string{"orders"}, Owned: roster.Partitions{}}
+			h := &Heartbeat{MemberID: member, Topics: []string{"orders"}, Owned: membership.Partitions{}}
 			return member, ask(r.request(h)).(*HeartbeatResponse).Epoch
 		},
 	} {

@@ -34,7 +34,7 @@ func (g *Group) convertClassicMembers(old *group.Metadata, protocols map[string]
 	case old.ProtocolType != protocolType:
 		return nil, fmt.Errorf("its protocol type is %q, not %q", old.ProtocolType, protocolType)
 	}
-	im, taken := g.cluster.Image(), map[roster.Element[uuid.UUID]]bool{}
+	im, taken := g.cluster.Image(), map[membership.Element[uuid.UUID]]bool{}
 	for _, r := range old.Members {
 		classic := &classicMember{session: r.SessionTimeout, protocols: protocols[r.ID]}
 		sub, err := decodeSubscription(classic.metadata(old.Protocol), im)
@@ -51,7 +51,7 @@ func (g *Group) convertClassicMembers(old *group.Metadata, protocols map[string]
 		}
 		// If the leader assigned a partition twice, the first member keeps it and the other must revoke it (KAFKA-21684).
 		m.Assigned = assigned.Filter(func(topic uuid.UUID, p int32) bool {
-			u := roster.Element[uuid.UUID]{Key: topic, Partition: p}
+			u := membership.Element[uuid.UUID]{Key: topic, Partition: p}
 			free := !taken[u]
 			taken[u] = true
 			return free
@@ -60,7 +60,7 @@ func (g *Group) convertClassicMembers(old *group.Metadata, protocols map[string]
 		assigned = assigned.Union(sub.owned)
 		m.Target, m.Revoking = m.Assigned, assigned.Minus(m.Assigned)
 		if len(m.Revoking) > 0 {
-			m.State = roster.UnrevokedPartitions
+			m.State = membership.UnrevokedPartitions
 		}
 		members = append(members, m)
 	}
@@ -100,7 +100,7 @@ func (g *Group) maybeDowngrade(s *group.Step) {
 	next := &group.Metadata{ProtocolType: protocolType, Protocol: protocol, Generation: members[0].Epoch, StateTime: s.Now.Wall}
 	for _, m := range members {
 		c := m.Data.classic
-		if m.Epoch != next.Generation || m.State == roster.UnrevokedPartitions || c.joining {
+		if m.Epoch != next.Generation || m.State == membership.UnrevokedPartitions || c.joining {
 			return
 		}
 		next.Members = append(next.Members, group.MemberRecord{

@@ -68,7 +68,7 @@ func (a *app) join() {
 	}
 	h := &Heartbeat{
 		MemberID: "m", InstanceID: "i", ClientID: "app", Topics: []string{"t"},
-		Owned: roster.Partitions{},
+		Owned: membership.Partitions{},
 	}
 	if a.way == "regex" {
 		h.Topics, h.Regex = nil, new("t.*")
@@ -373,7 +373,7 @@ func TestMemberCannotKeepAPartitionThroughALiveReset(t *testing.T) {
 	a.expect(nil, &group.LiveReset{Offsets: a.at(5)})
 	q := &group.Join{MemberIDSuffix: "x", ProtocolType: "consumer", SessionTimeout: time.Minute}
 	for owned, want := range []error{group.ErrIllegalGeneration, nil} {
-		q.Protocols = a.subscription([]string{"t"}, roster.Partitions{a.at(0)[0].TopicID: {int32(owned)}}, 1)
+		q.Protocols = a.subscription([]string{"t"}, membership.Partitions{a.at(0)[0].TopicID: {int32(owned)}}, 1)
 		j := a.expect(nil, q).(*group.JoinResponse)
 		q.MemberID = j.MemberID
 		a.expect(want, &group.Sync{MemberID: j.MemberID, Generation: j.Generation})

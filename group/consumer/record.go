@@ -18,9 +18,9 @@ const (
 )
 
 var (
-	memberCodec  = roster.Codec[uuid.UUID, memberDetails]{Type: typeMember, Encode: encodeMember, Decode: decodeMember}
-	targetCodec  = roster.Codec[uuid.UUID, memberDetails]{Type: typeTarget, Encode: encodeTarget, Decode: decodeTarget}
-	currentCodec = roster.Codec[uuid.UUID, memberDetails]{
+	memberCodec  = membership.Codec[uuid.UUID, memberDetails]{Type: typeMember, Encode: encodeMember, Decode: decodeMember}
+	targetCodec  = membership.Codec[uuid.UUID, memberDetails]{Type: typeTarget, Encode: encodeTarget, Decode: decodeTarget}
+	currentCodec = membership.Codec[uuid.UUID, memberDetails]{
 		Type: typeCurrent, Encode: encodeCurrentAssignment, Decode: decodeCurrentAssignment,
 	}
 )
@@ -79,18 +79,18 @@ func decodeMember(m *member, r *codec.Reader) {
 }
 
 func encodeTarget(m *member) []byte {
-	return roster.AppendPartitions(codec.NewValue(), m.Target, nil).Tags()
+	return membership.AppendPartitions(codec.NewValue(), m.Target, nil).Tags()
 }
 
-func decodeTarget(m *member, r *codec.Reader) { m.Target = roster.ReadPartitions(r, nil) }
+func decodeTarget(m *member, r *codec.Reader) { m.Target = membership.ReadPartitions(r, nil) }
 
 func encodeCurrentAssignment(m *member) []byte {
 	w := codec.NewValue().Int32(m.Epoch).Int32(m.PreviousEpoch).Int8(int8(m.State))
-	w = roster.AppendPartitions(w, m.Assigned, &m.AssignedEpochs)
-	return roster.AppendPartitions(w, m.Revoking, &m.AssignedEpochs).Tags()
+	w = membership.AppendPartitions(w, m.Assigned, &m.AssignedEpochs)
+	return membership.AppendPartitions(w, m.Revoking, &m.AssignedEpochs).Tags()
 }
 
 func decodeCurrentAssignment(m *member, r *codec.Reader) {
-	m.Epoch, m.PreviousEpoch, m.State = r.Int32(), r.Int32(), roster.MemberState(r.Int8())
-	m.Assigned, m.Revoking = roster.ReadPartitions(r, &m.AssignedEpochs), roster.ReadPartitions(r, &m.AssignedEpochs)
+	m.Epoch, m.PreviousEpoch, m.State = r.Int32(), r.Int32(), membership.MemberState(r.Int8())
+	m.Assigned, m.Revoking = membership.ReadPartitions(r, &m.AssignedEpochs), membership.ReadPartitions(r, &m.AssignedEpochs)
 }

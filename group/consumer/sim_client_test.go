@@ -32,9 +32,9 @@ type client struct {
 	byRegex      bool
 
 	epoch    int32
-	owned    roster.Partitions
-	received roster.Partitions // the assignment that it has yet to act on, at revokeAt
-	offsets  map[roster.Element[uuid.UUID]]int64
+	owned    membership.Partitions
+	received membership.Partitions // the assignment that it has yet to act on, at revokeAt
+	offsets  map[membership.Element[uuid.UUID]]int64
 	late     *group.Commit // is stuck in the network
 
 	next, revokeAt time.Duration
@@ -68,7 +68,7 @@ func (c *client) subscribe() {
 }
 
 func (c *client) lose() {
-	c.epoch, c.owned, c.received, c.dirty, c.offsets = 0, roster.Partitions{}, nil, true, map[roster.Element[uuid.UUID]]int64{}
+	c.epoch, c.owned, c.received, c.dirty, c.offsets = 0, membership.Partitions{}, nil, true, map[membership.Element[uuid.UUID]]int64{}
 }
 
 func (c *client) reading() bool { return c.w.now.Mono < c.lease }
@@ -78,9 +78,9 @@ func (c *client) stop(graceful bool) {
 	switch {
 	case !graceful:
 	case c.protocol == incremental && c.instance != "":
-		c.call(c.w.request(&Heartbeat{MemberID: c.id, InstanceID: c.instance, Epoch: roster.StaticLeaveEpoch}), nil)
+		c.call(c.w.request(&Heartbeat{MemberID: c.id, InstanceID: c.instance, Epoch: membership.StaticLeaveEpoch}), nil)
 	case c.protocol == incremental:
-		c.call(c.w.request(&Heartbeat{MemberID: c.id, Epoch: roster.LeaveEpoch}), nil)
+		c.call(c.w.request(&Heartbeat{MemberID: c.id, Epoch: membership.LeaveEpoch}), nil)
 	case c.instance == "":
 		c.call(&group.Leave{Members: []group.LeavingMember{{MemberID: c.id}}}, nil)
 	}
@@ -98,7 +98,7 @@ func (c *client) step() {
 	case c.received != nil && w.now.Mono >= c.revokeAt:
 		c.dirty = c.dirty || c.protocol == incremental || len(c.owned.Minus(c.received)) > 0
 		for id, p := range c.received.Minus(c.owned).All() {
-			c.offsets[roster.Element[uuid.UUID]{Key: id, Partition: p}] = w.serial
+			c.offsets[membership.Element[uuid.UUID]{Key: id, Partition: p}] = w.serial
 		}
 		w.serial++
 		c.owned, c.received = c.received, nil
@@ -162,7 +162,7 @@ func (c *client) call(q group.Request, ok func(group.Response)) {
 	})
 }
 
-func (c *client) receiveAssignment(assigned roster.Partitions) {
+func (c *client) receiveAssignment(assigned membership.Partitions) {
 	if c.received == nil {
 		c.revokeAt = c.w.upTo(500 * time.Millisecond)
 	}
@@ -201,7 +201,7 @@ func (c *client) classic() {
 		c.call(q, func(a group.Response) { c.receiveAssignment(w.assigned(a.(*group.SyncResponse))) })
 	case c.dirty || c.image != w.im.Index():
 		if c.protocol == eager || !c.reading() {
-			c.owned = roster.Partitions{}
+			c.owned = membership.Partitions{}
 		}
 		c.dirty, c.image = false, w.im.Index()
 		c.call(&group.Join{
@@ -237,7 +237,7 @@ func (w *world) lead(members []group.JoinMember) (out []group.Assignment) {
 		}
 	}
 	for i, m := range members {
-		set := roster.Partitions{}
+		set := membership.Partitions{}
 		for t := range w.im.Topics() {
 			for p := range t.Partitions {
 				cacheKey, held := owner[group.TopicPartition{Topic: t.Name, Partition: int32(p)}]
@@ -252,10 +252,10 @@ func (w *world) lead(members []group.JoinMember) (out []group.Assignment) {
 }
 
 func (c *client) commit() {
-	w, ids := c.w, roster.TopicIDs(c.owned)
+	w, ids := c.w, membership.TopicIDs(c.owned)
 	t, _ := w.im.TopicByID(ids[w.rnd.IntN(len(ids))])
 	p := c.owned[t.ID][w.rnd.IntN(len(c.owned[t.ID]))]
-	o := group.CommitOffset{Topic: t.Name, TopicID: t.ID, Partition: p, Offset: c.offsets[roster.Element[uuid.UUID]{Key: t.ID, Partition: p}]}
+	o := group.CommitOffset{Topic: t.Name, TopicID: t.ID, Partition: p, Offset: c.offsets[membership.Element[uuid.UUID]{Key: t.ID, Partition: p}]}
 	q := &group.Commit{
 		MemberID: c.id, InstanceID: c.instance, Generation: c.epoch, SupportsMemberEpoch: true, Retention: -1, Offsets: []group.CommitOffset{o},
 	}

@@ -16,7 +16,7 @@ import (
 
 func consumerJoin(member, topic string) group.Request {
 	return &group.MembershipRequest{Type: group.Consumer, Create: true, Body: &consumer.Heartbeat{
-		MemberID: member, RebalanceTimeout: time.Hour, Topics: []string{topic}, Owned: roster.Partitions{},
+		MemberID: member, RebalanceTimeout: time.Hour, Topics: []string{topic}, Owned: membership.Partitions{},
 	}}
 }
 

@@ -60,9 +60,9 @@ type Options struct {
 	Wall      func() time.Time // nil: time.Now
 	// Cutoff returns the time of Wall since which the cluster has run for a term. nil: it always ran.
 	Cutoff      func(retention time.Duration) time.Time
-	RecordEvent func(private.Event) // adds to the history; it may be nil
+	RecordEvent func(kctlmsg.Event) // adds to the history; it may be nil
 	Logger      *slog.Logger
-	Failures    *failing.Tracker
+	Failures    *taskhealth.Tracker
 	Registry    prometheus.Registerer // nil: nothing is counted
 	// ShareStates has the start offsets of share groups.
 	ShareStates *store.Store
@@ -87,9 +87,9 @@ type Coordinator struct {
 	sub      func() replica.Subscription
 	wall     func() time.Time
 	cutoff   func(time.Duration) time.Time
-	record   func(private.Event)
+	record   func(kctlmsg.Event)
 	logger   *slog.Logger
-	failures *failing.Tracker
+	failures *taskhealth.Tracker
 	conf     config.Groups
 	groups   *group.Config
 	settings *Settings

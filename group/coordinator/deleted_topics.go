@@ -74,7 +74,7 @@ func (c *Coordinator) topicsDeleted(topics []*metadata.Topic) {
 	for _, t := range topics {
 		c.deleted.add(t.ID, deletedTopic{t.Name, true, withoutID[t.ID]})
 	}
-	tick.Wake(c.deleted.wake)
+	timeutil.Wake(c.deleted.wake)
 }
 
 // findDeletedTopics looks for the offsets of deleted topics after a load. It drops those that
@@ -98,7 +98,7 @@ func (s *shard) findDeletedTopics() {
 	})
 	for id, name := range unknown {
 		s.c.deleted.add(id, deletedTopic{name: name})
-		tick.Wake(s.c.deleted.wake)
+		timeutil.Wake(s.c.deleted.wake)
 	}
 }
 
@@ -123,7 +123,7 @@ func (s *shard) dropOffsets(choose func(*group.Group) []group.CommittedOffset) {
 // saveDeletedLoop saves and drops the offsets of deleted topics until ctx ends.
 func (c *Coordinator) saveDeletedLoop(ctx context.Context) {
 	var again <-chan time.Time
-	backoff := tick.Backoff{First: 20 * time.Millisecond, Max: 10 * time.Second}
+	backoff := timeutil.Backoff{First: 20 * time.Millisecond, Max: 10 * time.Second}
 	for repeats := 0; ; repeats++ {
 		select {
 		case <-ctx.Done():

@@ -35,7 +35,7 @@ func TestDelayedOffsetRemovalKeepsOffsetsOfRecreatedTopic(t *testing.T) {
 			old, _ := r.im.Topic("t")
 			finish(begin("idle", old.ID, 1), begin("committed", old.ID, 1), begin("committing", old.ID, 1))
 
-			r.im = logkit.Apply(t, r.im, r.set, metadata.DeleteTopic{ID: old.ID}).Image // unknown to the coordinator
+			r.im = replicatest.Apply(t, r.im, r.set, metadata.DeleteTopic{ID: old.ID}).Image // unknown to the coordinator
 			recreated := r.topic("t", 1, nil)
 			finish(begin("committed", recreated, 2))
 			inFlight := []chan callResult{begin("committing", recreated, 2), begin("late", old.ID, 1)}

@@ -20,7 +20,7 @@ import (
 // watermark can be too low after a restart, and a mirror or a restore may still be filling the log.
 
 const (
-	// maxDormantGroups limits the dormant groups of one shard; see package fair.
+	// maxDormantGroups limits the dormant groups of one shard; see package fairshare.
 	maxDormantGroups = 2_000
 	// startsPerRequest is small because the request shares a connection with heartbeats.
 	startsPerRequest = 256
@@ -101,7 +101,7 @@ func chooseEvictions(groups []dormantGroup, limit int) map[string]bool {
 	slices.SortFunc(groups, func(a, b dormantGroup) int {
 		return cmp.Or(cmp.Compare(b.usedMs, a.usedMs), strings.Compare(a.id, b.id))
 	})
-	var kept fair.Usage
+	var kept fairshare.Usage
 	evicted := map[string]bool{}
 	for _, g := range groups {
 		if user := strconv.FormatUint(uint64(g.committer), 16); kept.Allows(user, 1, limit) {

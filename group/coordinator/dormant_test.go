@@ -37,7 +37,7 @@ func (r *fixture) commitIn(id, topic string, offset int64, c group.Commit) {
 func (r *fixture) expireAfter(idle time.Duration) (events []string) {
 	r.wall.Add(idle.Milliseconds())
 	r.waitActive()
-	r.record = func(e private.Event) { events = append(events, e.Name+": "+e.Text) }
+	r.record = func(e kctlmsg.Event) { events = append(events, e.Name+": "+e.Text) }
 	r.recordExpiries(r.t.Context(), (*r.shards.Load())[0].expireOffsets(r.t.Context()))
 	return events
 }

@@ -37,7 +37,7 @@ func (c *Coordinator) RetentionPolicy() (group.RetentionPolicy, time.Duration) {
 
 // expireOffsetsLoop removes expired offsets every offsets.retention.check.interval.ms.
 func (c *Coordinator) expireOffsetsLoop(ctx context.Context) {
-	for tick.Sleep(ctx.Done(), c.conf.RetentionCheck) {
+	for timeutil.Sleep(ctx.Done(), c.conf.RetentionCheck) {
 		for _, s := range *c.shards.Load() {
 			if s != nil && ctx.Err() == nil {
 				for some := range slices.Chunk(s.expireOffsets(ctx), expireChunk) {
@@ -110,7 +110,7 @@ func (c *Coordinator) recordExpiry(x expiry, lags []Lag) {
 	if x.evicted {
 		cause = "; it was evicted because its partition of " + Topic + " has too many dormant groups"
 	}
-	e := private.Event{Kind: private.EventBroker, Name: "offsets-expired", Subject: "group " + id, Group: id}
+	e := kctlmsg.Event{Kind: kctlmsg.EventBroker, Name: "offsets-expired", Subject: "group " + id, Group: id}
 	var offsets []string
 	records, known := int64(0), true
 	for _, l := range lags {
@@ -121,7 +121,7 @@ func (c *Coordinator) recordExpiry(x expiry, lags []Lag) {
 			records += l.Position().Unread()
 		}
 		if len(offsets) < maxOffsetsInEvent {
-			e.Names = slices.Compact(append(e.Names, private.EventResource{Type: int8(acl.Topic), Name: l.Topic}))
+			e.Names = slices.Compact(append(e.Names, kctlmsg.EventResource{Type: int8(acl.Topic), Name: l.Topic}))
 		}
 		offsets = append(offsets, fmt.Sprintf("%s-%d at %d", l.Topic, l.Partition, l.Offset))
 	}

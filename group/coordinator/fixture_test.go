@@ -32,7 +32,7 @@ type fixture struct {
 	dirs *storage.Dirs
 	set  *replica.Set
 	im   *metadata.Image
-	feed logkit.Updates
+	feed replicatest.Updates
 	wall atomic.Int64 // milliseconds
 	jump atomic.Int64 // milliseconds by which the wall clock is wrong
 	stop func()
@@ -47,15 +47,15 @@ type fixtureOptions struct {
 
 func newFixture(t *testing.T, o fixtureOptions) *fixture {
 	t.Helper()
-	r := &fixture{t: t, im: metadata.Empty(), feed: make(logkit.Updates, 100)}
+	r := &fixture{t: t, im: metadata.Empty(), feed: make(replicatest.Updates, 100)}
 	r.wall.Store(1_700_000_000_000)
-	r.dirs = logkit.OpenDirs(t, storage.DirsOptions{
+	r.dirs = replicatest.OpenDirs(t, storage.DirsOptions{
 		OnSynced: func(l *commitlog.Log, _ int64) { r.set.OnLogSynced(l) },
 	})
 	if o.static == nil {
 		o.static = map[string]string{"offsets.retention.minutes": "60"}
 	}
-	static := logkit.CacheDurabilitySettings()
+	static := replicatest.CacheDurabilitySettings()
 	maps.Copy(static, o.static)
 	r.set = replica.NewSet(replica.Options{
 		BrokerID: 1, Dirs: r.dirs, Logger: slog.New(slog.DiscardHandler), Static: static,
@@ -77,7 +77,7 @@ func newFixture(t *testing.T, o fixtureOptions) *fixture {
 	}
 	r.Coordinator = New(Options{
 		BrokerID: 1, Set: r.set, Config: c, Subscribe: func() replica.Subscription { return r.feed },
-		Failures: failing.NewTracker(),
+		Failures: taskhealth.NewTracker(),
 		Wall:     func() time.Time { return time.UnixMilli(r.wall.Load() + r.jump.Load()) },
 		Cutoff:   func(term time.Duration) time.Time { return time.UnixMilli(r.wall.Load()).Add(-term) },
 	})
@@ -94,7 +94,7 @@ func (r *fixture) run() { r.stop = testkit.Run(r.t, r.Run) }
 
 func (r *fixture) apply(c metadata.Command) {
 	r.t.Helper()
-	u := logkit.Apply(r.t, r.im, r.set, c)
+	u := replicatest.Apply(r.t, r.im, r.set, c)
 	r.im = u.Image
 	r.feed <- u
 }

@@ -18,7 +18,7 @@ import (
 )
 
 // SetTypicalCommitDelay replaces a group's habit, if this broker still coordinates it.
-func (c *Coordinator) SetTypicalCommitDelay(id string, h private.TypicalCommitDelay) {
+func (c *Coordinator) SetTypicalCommitDelay(id string, h kctlmsg.TypicalCommitDelay) {
 	if s, err := c.shardOf(id); err == nil {
 		_ = s.viewGroup(id, func(g *group.Group) { g.SetTypicalCommitDelay(h) }) // else the next coordinator learns it
 	}
@@ -31,7 +31,7 @@ type LagQuery struct {
 	Offset      int64 // -1: the log start
 	UnseenEpoch int32 // see Unseen
 
-	ShareGroup  string // see private.LagQuery
+	ShareGroup  string // see kctlmsg.LagQuery
 	ResetMs     int64
 	DismissedMs int64
 	NewGroup    string
@@ -40,7 +40,7 @@ type LagQuery struct {
 	PassedFrom, PassedTo int64
 }
 
-// LagResult is what a partition's leader says about a LagQuery. It travels as private.LagResult, which
+// LagResult is what a partition's leader says about a LagQuery. It travels as kctlmsg.LagResult, which
 // explains the fields.
 type LagResult struct {
 	Known     bool // false: the leader was unreachable, or the partition does not exist
@@ -50,7 +50,7 @@ type LagResult struct {
 	Producer  *int64
 	Next      *int64
 	RewindTo  *int64
-	Deferred  *private.DeferredRecords
+	Deferred  *kctlmsg.DeferredRecords
 
 	OutOfRangeBelow int64
 	Skipped         int64
@@ -80,7 +80,7 @@ type Lag struct {
 	// This is set only for share groups, whose offset is the start offset.
 	Complete    int64 // records after the start offset that are already done
 	LeaderEpoch int32
-	Discarded   private.DiscardedRecords
+	Discarded   kctlmsg.DiscardedRecords
 }
 
 // Position is where the group stands. l must be Known.

@@ -21,11 +21,11 @@ var errSlowLoad = errors.New("the partition is still being read, or its latest r
 
 // load replays the partition and activates the shard. It retries until the leadership ends.
 func (s *shard) load(ctx context.Context) {
-	work := failing.Task{Kind: failing.GroupCoordinator, Topic: Topic, Partition: s.part.Index()}
-	work.Owner = failing.While(func() bool { return !s.leaderEpochEnded() })
+	work := taskhealth.Task{Kind: taskhealth.GroupCoordinator, Topic: Topic, Partition: s.part.Index()}
+	work.Owner = taskhealth.While(func() bool { return !s.leaderEpochEnded() })
 	defer s.c.failures.Report(work, nil)
 	firstAttempt := work // groups also wait during the first attempt, before any failure
-	firstAttempt.Grace = failing.FailoverGrace
+	firstAttempt.Grace = taskhealth.FailoverGrace
 	s.c.failures.Report(firstAttempt, errSlowLoad)
 	for {
 		err := s.loadOnce(ctx)
@@ -37,7 +37,7 @@ func (s *shard) load(ctx context.Context) {
 		s.c.metrics.loadFailures.Inc()
 		s.c.logger.Error("cannot load an offsets topic partition, so its groups are unavailable; will retry",
 			"topic", Topic, "partition", s.part.Index(), "err", err)
-		if !tick.Sleep(ctx.Done(), loadRetryDelay) {
+		if !timeutil.Sleep(ctx.Done(), loadRetryDelay) {
 			return
 		}
 	}

@@ -127,7 +127,7 @@ func (c *Coordinator) AddedPartitions(sorted []share.PartitionOffset) (added []s
 
 // ShareQueues asks the queues of this broker; see delivery.Service.
 type ShareQueues interface {
-	Backlog(key share.Key, stored private.LagQuery, logEnd int64) share.Backlog
+	Backlog(key share.Key, stored kctlmsg.LagQuery, logEnd int64) share.Backlog
 	FirstOffset(part *replica.Partition, group string, unseen int32) (offset int64, found bool)
 }
 
@@ -172,13 +172,13 @@ func (c *Coordinator) ChooseShareStartOffsets(ctx context.Context, ops []share.O
 
 // skipRetries lets the search for a share group's next record begin after its retries, and returns
 // what waits. It returns nil for other groups.
-func (c *Coordinator) skipRetries(p LagQuery, at *lag.Position) *private.DeferredRecords {
+func (c *Coordinator) skipRetries(p LagQuery, at *lag.Position) *kctlmsg.DeferredRecords {
 	t, ok := c.set.Image().Topic(p.Topic)
 	if !ok || p.ShareGroup == "" || c.queues == nil {
 		return nil
 	}
 	key := share.Key{Group: p.ShareGroup, Topic: t.ID, Partition: p.Partition}
-	b := c.queues.Backlog(key, private.LagQuery(p), at.End)
+	b := c.queues.Backlog(key, kctlmsg.LagQuery(p), at.End)
 	if b.Retries > 0 { // otherwise only the stored state counts
 		at.Next.Offset = max(at.Next.Offset, b.Next)
 	}

@@ -69,7 +69,7 @@ func (s *shard) updateDeadlineLocked() {
 	}
 	s.next.Store(next)
 	if next < s.c.sleeping.Load() {
-		tick.Wake(s.c.wake)
+		timeutil.Wake(s.c.wake)
 	}
 }
 

@@ -114,7 +114,7 @@ func CountsInTimeLag(hasOffset bool, members, offsetsInTopic int) bool {
 
 // AddTo counts the position in a group's progress, from which its diagnosis is made. filling says
 // that the records below the committed offset are known to be on their way into the log.
-func (p Position) AddTo(t *private.TopicProgress, partition int32, nowMs int64, filling bool) {
+func (p Position) AddTo(t *kctlmsg.TopicProgress, partition int32, nowMs int64, filling bool) {
 	p.addQueueTo(&t.Queue, partition, nowMs)
 	switch unread := p.Unread() - p.Waiting(); {
 	case p.BeyondLogEnd():

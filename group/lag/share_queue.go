@@ -4,13 +4,13 @@ import "github.com/karstlog/karst/protocol/private"
 
 // ShareQueue is the part of a Position that only a share group has.
 type ShareQueue struct {
-	private.DeferredRecords
+	kctlmsg.DeferredRecords
 	Known     bool                     // the partition's leader reports Waits and counts GivenUp
-	Discarded private.DiscardedRecords // as stored; see Position.Discarded
+	Discarded kctlmsg.DiscardedRecords // as stored; see Position.Discarded
 }
 
 // NewShareQueue returns the Queue for a leader's report, which may be nil.
-func NewShareQueue(waits *private.DeferredRecords) ShareQueue {
+func NewShareQueue(waits *kctlmsg.DeferredRecords) ShareQueue {
 	if waits == nil {
 		return ShareQueue{}
 	}
@@ -18,7 +18,7 @@ func NewShareQueue(waits *private.DeferredRecords) ShareQueue {
 }
 
 // Discarded returns a share group's counts, with the deleted records that its leader has yet to count.
-func (p Position) Discarded(nowMs int64) private.DiscardedRecords {
+func (p Position) Discarded(nowMs int64) kctlmsg.DiscardedRecords {
 	g := p.Queue.Discarded
 	if p.Queue.Counted != nil {
 		g = *p.Queue.Counted
@@ -37,7 +37,7 @@ func (p Position) uncounted() int64 {
 	return max(0, min(p.Start-p.Committed, p.OffsetLag()))
 }
 
-func (p Position) addQueueTo(t *private.ShareProgress, partition int32, nowMs int64) {
+func (p Position) addQueueTo(t *kctlmsg.ShareProgress, partition int32, nowMs int64) {
 	q := p.Queue
 	q.Discarded = p.Discarded(nowMs)
 	t.Paused, t.Delayed, t.GivenUp = t.Paused+q.Paused, t.Delayed+q.Delayed, t.GivenUp+q.Discarded.Records
@@ -53,7 +53,7 @@ func (p Position) addQueueTo(t *private.ShareProgress, partition int32, nowMs in
 	t.Locks.Add(q.Locks)
 	if s := q.Discarded.Dropped; s.IsOngoing(nowMs) {
 		if t.Dropped == nil {
-			t.Dropped = map[int32]private.DiscardStreak{}
+			t.Dropped = map[int32]kctlmsg.DiscardStreak{}
 		}
 		s.From = max(p.Start, min(s.From, p.Committed))
 		t.Dropped[partition] = s

@@ -27,12 +27,12 @@ const (
 )
 
 // UnusualDelayMs is the wait from which running consumers are late by what is known of them so far.
-func UnusualDelayMs(h private.TypicalCommitDelay) int64 {
+func UnusualDelayMs(h kctlmsg.TypicalCommitDelay) int64 {
 	return max(minStallThreshold.Milliseconds(), stallFactor*h.WaitMs)
 }
 
 // StallThresholdMs is how long records may wait for running consumers without a warning.
-func StallThresholdMs(h private.TypicalCommitDelay) int64 {
+func StallThresholdMs(h kctlmsg.TypicalCommitDelay) int64 {
 	if h.Rounds < minRounds {
 		return max(initialStallThreshold.Milliseconds(), UnusualDelayMs(h))
 	}
@@ -40,7 +40,7 @@ func StallThresholdMs(h private.TypicalCommitDelay) int64 {
 }
 
 // WaitingSinceMs is when the longest present wait in a topic began, or p.AtMs if nothing waits.
-func WaitingSinceMs(p *private.GroupProgress, t *private.TopicProgress) int64 {
+func WaitingSinceMs(p *kctlmsg.GroupProgress, t *kctlmsg.TopicProgress) int64 {
 	if t.Lag == t.Uncommitted || p.Members > 0 && !t.Subscribed {
 		return p.AtMs
 	}
@@ -57,7 +57,7 @@ func WaitingSinceMs(p *private.GroupProgress, t *private.TopicProgress) int64 {
 }
 
 // Stalled reports whether a group is stalled in one of its topics.
-func Stalled(p *private.GroupProgress, t *private.TopicProgress) bool {
+func Stalled(p *kctlmsg.GroupProgress, t *kctlmsg.TopicProgress) bool {
 	if p.Replaced || t.Stalled {
 		return !p.Replaced
 	}
@@ -80,7 +80,7 @@ func Stalled(p *private.GroupProgress, t *private.TopicProgress) bool {
 
 // StallUndecided reports whether a group has old records to read, and was not yet watched for long enough
 // to tell whether it is stalled. That is no end of an earlier warning.
-func StallUndecided(p *private.GroupProgress) bool {
+func StallUndecided(p *kctlmsg.GroupProgress) bool {
 	threshold := StallThresholdMs(p.Activity.Habit)
 	for i := range p.Topics {
 		t := &p.Topics[i]
@@ -106,7 +106,7 @@ type CommitDelayEstimator struct {
 // Observe takes a measurement, and whether an offset has moved since the last one. It returns the
 // habit from now on. A long wait fades with each round, so that a busy consumer is soon watched as
 // closely as before its outage.
-func (r *CommitDelayEstimator) Observe(p *private.GroupProgress, moved bool) private.TypicalCommitDelay {
+func (r *CommitDelayEstimator) Observe(p *kctlmsg.GroupProgress, moved bool) kctlmsg.TypicalCommitDelay {
 	a, since := p.Activity, p.AtMs
 	r.beganMs = min(cmp.Or(r.beganMs, p.AtMs), p.AtMs)
 	for i := range p.Topics {
@@ -131,7 +131,7 @@ func (r *CommitDelayEstimator) Observe(p *private.GroupProgress, moved bool) pri
 	} else if rare {
 		faded = a.Habit.WaitMs * 15 / 16
 	}
-	h := private.TypicalCommitDelay{WaitMs: max(r.longestMs, faded), Rounds: min(a.Habit.Rounds+1, minRounds)}
+	h := kctlmsg.TypicalCommitDelay{WaitMs: max(r.longestMs, faded), Rounds: min(a.Habit.Rounds+1, minRounds)}
 	*r = CommitDelayEstimator{beganMs: p.AtMs}
 	return h
 }

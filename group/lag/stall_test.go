@@ -20,10 +20,10 @@ func TestStoppedGroupWithoutKnownCommitDelayIsUndecidedUntilStalled(t *testing.T
 		{11 * time.Minute, time.Hour, false, true},
 		{5 * time.Minute, time.Minute, false, false}, // an experiment
 	} {
-		p := private.GroupProgress{
+		p := kctlmsg.GroupProgress{
 			AtMs:     nowMs,
-			Activity: private.Activity{Joined: true, RanMs: c.ran.Milliseconds(), LastMs: nowMs - c.gone.Milliseconds()},
-			Topics:   []private.TopicProgress{{Lag: 100, TimeLagMs: c.gone.Milliseconds(), ArrivalMs: nowMs}},
+			Activity: kctlmsg.Activity{Joined: true, RanMs: c.ran.Milliseconds(), LastMs: nowMs - c.gone.Milliseconds()},
+			Topics:   []kctlmsg.TopicProgress{{Lag: 100, TimeLagMs: c.gone.Milliseconds(), ArrivalMs: nowMs}},
 		}
 		if undecided, stalled := StallUndecided(&p), Stalled(&p, &p.Topics[0]); undecided != c.undecided || stalled != c.stalled {
 			t.Errorf("gone for %s after %s: undecided %t, stalled %t", c.gone, c.ran, undecided, stalled)

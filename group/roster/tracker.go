@@ -1,11 +1,11 @@
-// Package roster is what consumer, share and streams groups have in common: members and their sessions, epochs, the target
+// Package membership is what consumer, share and streams groups have in common: members and their sessions, epochs, the target
 // assignment, and the steps by which each member reaches it (KIP-848).
 //
 // The group epoch rises when the input of the assignor changes. The target epoch is the group epoch that the target was
 // computed for. A member's epoch is the newest target epoch for which it has nothing left to revoke.
 //
 // A heartbeat is Leave, or Admit, SaveMember, BumpEpoch if the input changed, UpdateTarget and Reconcile. The package is pure.
-package roster
+package membership
 
 import (
 	"cmp"

@@ -11,8 +11,8 @@ import (
 // Assignor is the name of the only assignor.
 const Assignor = "simple"
 
-// planAssignment implements roster.AssignmentPlanner.
-func (g *Group) planAssignment(members []*Member) func() []roster.Partitions {
+// planAssignment implements membership.AssignmentPlanner.
+func (g *Group) planAssignment(members []*Member) func() []membership.Partitions {
 	g.urgent = false
 	topics := map[string][]TopicPartition{}
 	for name := range g.subscribers {
@@ -21,11 +21,11 @@ func (g *Group) planAssignment(members []*Member) func() []roster.Partitions {
 			topics[name] = append(topics[name], TopicPartition{id, p})
 		}
 	}
-	subscriptions, previous := make([][]string, len(members)), make([]roster.Partitions, len(members))
+	subscriptions, previous := make([][]string, len(members)), make([]membership.Partitions, len(members))
 	for i, m := range members {
 		subscriptions[i], previous[i] = m.Data, m.Target
 	}
-	return func() []roster.Partitions { return assign(topics, subscriptions, previous) }
+	return func() []membership.Partitions { return assign(topics, subscriptions, previous) }
 }
 
 // partitionPool holds the partitions of all topics that have the same subscribers.
@@ -36,10 +36,10 @@ type partitionPool struct {
 
 // assign gives every partition to at least one member, and every member at least one partition of
 // each partitionPool that it subscribes to. It spreads the partitions evenly and moves few of them.
-func assign(topics map[string][]TopicPartition, subscriptions [][]string, previous []roster.Partitions) []roster.Partitions {
-	targets, subscribers := make([]roster.Partitions, len(subscriptions)), map[string][]int{}
+func assign(topics map[string][]TopicPartition, subscriptions [][]string, previous []membership.Partitions) []membership.Partitions {
+	targets, subscribers := make([]membership.Partitions, len(subscriptions)), map[string][]int{}
 	for m, names := range subscriptions {
-		targets[m] = roster.Partitions{}
+		targets[m] = membership.Partitions{}
 		for _, name := range names {
 			subscribers[name] = append(subscribers[name], m)
 		}
@@ -55,7 +55,7 @@ func assign(topics map[string][]TopicPartition, subscriptions [][]string, previo
 	return targets
 }
 
-func (pl partitionPool) assign(previous, targets []roster.Partitions) {
+func (pl partitionPool) assign(previous, targets []membership.Partitions) {
 	index := make(map[TopicPartition]int, len(pl.partitions))
 	for p, tp := range pl.partitions {
 		index[tp] = p

@@ -133,7 +133,7 @@ func (p *Partition) NextDue() time.Duration {
 // Backlog describes the unfinished records of a partition. Its Delayed is an upper bound, unless
 // the next batch is Known to wait: later timestamps have not been read.
 type Backlog struct {
-	private.DeferredRecords
+	kctlmsg.DeferredRecords
 	Known            bool
 	Next             int64 // the first unfinished offset that is none of the Retries
 	FirstUndelivered int64 // the offset from which on nothing was delivered
@@ -147,13 +147,13 @@ func (p *Partition) Backlog(logEnd int64) Backlog {
 		Full: p.inFlightRoom() <= 0 && p.end < logEnd,
 	}
 	if e := p.expirations; e.records > 0 {
-		b.Locks = private.LockStats{Expired: e.records, Again: e.again, DurationMs: p.Config.LockDuration.Milliseconds()}
+		b.Locks = kctlmsg.LockStats{Expired: e.records, Again: e.again, DurationMs: p.Config.LockDuration.Milliseconds()}
 	}
 	for _, r := range p.runs {
 		switch {
 		case r.Status == Acquired && r.prolonged > 0:
 			b.Retries += r.Len()
-			b.Locks.Add(private.LockStats{Renewed: r.Len(), RunningMs: r.prolonged.Milliseconds()})
+			b.Locks.Add(kctlmsg.LockStats{Renewed: r.Len(), RunningMs: r.prolonged.Milliseconds()})
 		case r.Status == Acquired && r.First < p.logStart:
 			b.Retries += r.Len()
 		case r.Status == Archiving:

@@ -73,7 +73,7 @@ func TestNewSettingsApplyToWaitingRecords(t *testing.T) {
 	p.ReleaseAll(time.Second, "")
 	p.Config.Backoff, p.Config.Delay = time.Hour, time.Hour // the pause is above its maximum
 	same(t, fetchAt(p, time.Hour, 0, 1000), 0)
-	same(t, p.Backlog(2).DeferredRecords, private.DeferredRecords{Retries: 1, Paused: 1, Delayed: 1})
+	same(t, p.Backlog(2).DeferredRecords, kctlmsg.DeferredRecords{Retries: 1, Paused: 1, Delayed: 1})
 	p.Config.Backoff, p.Config.Delay = 0, 0
 	same(t, fetchAt(p, time.Hour, 0, 1000), 2)
 }
@@ -107,7 +107,7 @@ func TestInFlightWindowCountsOnlyUnfinishedRecords(t *testing.T) {
 	state = save(t, p, state)
 	same(t, fmt.Sprint(len(p.runs), len(state.Batches)), "199 199")
 	same(t, p.Acquire(0, &Acquisition{Remaining: 10}, 10_000, 10_009), false)
-	same(t, p.Backlog(10_010).DeferredRecords, private.DeferredRecords{Retries: 100, Paused: 100, Full: true})
+	same(t, p.Backlog(10_010).DeferredRecords, kctlmsg.DeferredRecords{Retries: 100, Paused: 100, Full: true})
 }
 
 func TestDiscardedRecordsAreCounted(t *testing.T) {
@@ -121,7 +121,7 @@ func TestDiscardedRecordsAreCounted(t *testing.T) {
 	fail(0, 1, AckRelease)
 	fail(time.Second, 2, AckRelease)
 	state := save(t, p, &State{})
-	same(t, state.Discarded, private.DiscardedRecords{Records: 3, Dropped: private.DiscardStreak{Records: 2, From: 1, LastMs: 1000}})
+	same(t, state.Discarded, kctlmsg.DiscardedRecords{Records: 3, Dropped: kctlmsg.DiscardStreak{Records: 2, From: 1, LastMs: 1000}})
 
 	p = NewPartition(group.Now{}, *state, 0, p.Config)
 	for i, topic := range []string{"dlq", ""} {
@@ -133,8 +133,8 @@ func TestDiscardedRecordsAreCounted(t *testing.T) {
 	p.Trim(6)
 	p.Config.Delay = time.Hour
 	p.Trim(9)
-	same(t, save(t, p, state).Discarded, private.DiscardedRecords{
-		Records: 9, Dropped: private.DiscardStreak{Records: 1, From: 4, LastMs: 7_200_000},
-		Deleted: private.DiscardStreak{Records: 4, LastMs: 7_200_001},
+	same(t, save(t, p, state).Discarded, kctlmsg.DiscardedRecords{
+		Records: 9, Dropped: kctlmsg.DiscardStreak{Records: 1, From: 4, LastMs: 7_200_000},
+		Deleted: kctlmsg.DiscardStreak{Records: 4, LastMs: 7_200_001},
 	})
 }

@@ -33,27 +33,27 @@ const (
 // CheckDeadLetterTopic says what is wrong with a group's dead-letter topic, if anything. The writer of
 // the letters, the diagnosis and the commands that change settings all ask it. topic has that
 // topic's settings, and read says that the group gets records from it.
-func CheckDeadLetterTopic(conf config.DeadLetters, topic config.Layers, exists, read bool) private.DeadLetterTopic {
+func CheckDeadLetterTopic(conf config.DeadLetters, topic config.Layers, exists, read bool) kctlmsg.DeadLetterTopic {
 	settings, err := config.ParseTopic(topic)
-	faulty := private.DeadLetterTopic{Name: conf.Topic}
+	faulty := kctlmsg.DeadLetterTopic{Name: conf.Topic}
 	switch {
 	case conf.Topic == "":
 	case metadata.IsInternal(conf.Topic) || metadata.CheckTopicName(conf.Topic) != nil:
-		faulty.Fault, faulty.Prefix = private.DLQInvalidName, conf.Prefix
+		faulty.Fault, faulty.Prefix = kctlmsg.DLQInvalidName, conf.Prefix
 	case !strings.HasPrefix(conf.Topic, conf.Prefix):
-		faulty.Fault, faulty.Prefix = private.DLQMissingPrefix, conf.Prefix
+		faulty.Fault, faulty.Prefix = kctlmsg.DLQMissingPrefix, conf.Prefix
 	case !exists && !conf.AutoCreate:
-		faulty.Fault = private.DLQNotFound
+		faulty.Fault = kctlmsg.DLQNotFound
 	case exists && (err != nil || !settings.DeadLetters):
-		faulty.Fault = private.DLQDisabled
+		faulty.Fault = kctlmsg.DLQDisabled
 	case read:
-		faulty.Fault = private.DLQLoop
+		faulty.Fault = kctlmsg.DLQLoop
 	case exists && settings.Retention.Compact:
-		faulty.Fault = private.DLQCompacted
+		faulty.Fault = kctlmsg.DLQCompacted
 	case exists && settings.Records.MaxBatchBytes < minDeadLetterBytes:
-		faulty.Fault = private.DLQMaxBytesTooSmall
+		faulty.Fault = kctlmsg.DLQMaxBytesTooSmall
 	default:
-		return private.DeadLetterTopic{}
+		return kctlmsg.DeadLetterTopic{}
 	}
 	return faulty
 }
@@ -95,7 +95,7 @@ func (f *failureStreak) add(b Batch, nowMs int64) {
 
 // reported is the count if it is worth a warning, and otherwise 0.
 func (f *failureStreak) reported(nowMs int64) int64 {
-	if f.records < failureStreakThreshold || nowMs-f.lastMs >= private.DiscardStreakMs {
+	if f.records < failureStreakThreshold || nowMs-f.lastMs >= kctlmsg.DiscardStreakMs {
 		return 0
 	}
 	return f.records

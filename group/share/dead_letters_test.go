@@ -60,18 +60,18 @@ func TestCheckDeadLetterTopicDetectsMisconfiguration(t *testing.T) {
 		name         string
 		topic        values
 		create, read bool
-		want         private.DeadLetterFault
+		want         kctlmsg.DeadLetterFault
 	}{
 		{name: ""},
 		{name: "dlq.a", topic: values{enable: "true"}},
 		{name: "dlq.a", create: true},
-		{name: "dlq.a b", create: true, want: private.DLQInvalidName},
-		{name: "a", create: true, want: private.DLQMissingPrefix},
-		{name: "dlq.a", want: private.DLQNotFound},
-		{name: "dlq.a", topic: values{}, create: true, want: private.DLQDisabled},
-		{name: "dlq.a", topic: values{enable: "true"}, read: true, want: private.DLQLoop},
-		{name: "dlq.a", topic: values{enable: "true", "cleanup.policy": "compact"}, want: private.DLQCompacted},
-		{name: "dlq.a", topic: values{enable: "true", "max.message.bytes": "99"}, want: private.DLQMaxBytesTooSmall},
+		{name: "dlq.a b", create: true, want: kctlmsg.DLQInvalidName},
+		{name: "a", create: true, want: kctlmsg.DLQMissingPrefix},
+		{name: "dlq.a", want: kctlmsg.DLQNotFound},
+		{name: "dlq.a", topic: values{}, create: true, want: kctlmsg.DLQDisabled},
+		{name: "dlq.a", topic: values{enable: "true"}, read: true, want: kctlmsg.DLQLoop},
+		{name: "dlq.a", topic: values{enable: "true", "cleanup.policy": "compact"}, want: kctlmsg.DLQCompacted},
+		{name: "dlq.a", topic: values{enable: "true", "max.message.bytes": "99"}, want: kctlmsg.DLQMaxBytesTooSmall},
 	} {
 		conf := config.DeadLetters{Topic: c.name, Prefix: "dlq.", AutoCreate: c.create}
 		same(t, CheckDeadLetterTopic(conf, config.Layers{Topic: c.topic}, c.topic != nil, c.read).Fault, c.want)

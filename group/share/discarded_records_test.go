@@ -15,7 +15,7 @@ func TestDeletedRecordIsLostUnlessItsHolderAcceptsIt(t *testing.T) {
 	p.Skip(3, 3)
 	p.Trim(5004)
 	same(t, p.Discarded().Records, 5000)
-	same(t, p.Backlog(5005).DeferredRecords, private.DeferredRecords{Retries: 2}) // and the window is not full
+	same(t, p.Backlog(5005).DeferredRecords, kctlmsg.DeferredRecords{Retries: 2}) // and the window is not full
 	is(t, p.Acknowledge(0, "", []Ack{{0, 1, []int8{AckAccept, AckRelease}}}), nil)
 	p.Trim(5004)
 	state := save(t, p, &State{})
@@ -47,11 +47,11 @@ func TestBacklogReportsExpiredAndRenewedLocks(t *testing.T) {
 		same(t, p.Backlog(1).Locks.Again, false)
 		same(t, fetchAt(p, second*time.Second, 0), 1)
 	}
-	same(t, p.Backlog(1).Locks, private.LockStats{Expired: 2, DurationMs: 30_000, Again: true})
+	same(t, p.Backlog(1).Locks, kctlmsg.LockStats{Expired: 2, DurationMs: 30_000, Again: true})
 	for now := 80 * time.Second; now <= 4*time.Minute; now += 20 * time.Second {
 		is(t, p.Acknowledge(now, "", []Ack{{0, 0, []int8{AckRenew}}}), nil)
 	}
-	same(t, p.Backlog(1).Locks, private.LockStats{Renewed: 1, RunningMs: 180_000})
+	same(t, p.Backlog(1).Locks, kctlmsg.LockStats{Renewed: 1, RunningMs: 180_000})
 	same(t, p.Backlog(1).Next, 1)
 }
 

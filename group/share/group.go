@@ -35,11 +35,11 @@ type Env interface {
 }
 
 // Member is a member of a share group. Its Data is its subscription, sorted.
-type Member = roster.Member[uuid.UUID, []string]
+type Member = membership.Member[uuid.UUID, []string]
 
 // Group is the group.Membership of a share group. It assigns only partitions that have a stored State.
 type Group struct {
-	*roster.Tracker[uuid.UUID, []string]
+	*membership.Tracker[uuid.UUID, []string]
 
 	id          string
 	env         Env
@@ -57,7 +57,7 @@ func Loader(env Env) group.Loader {
 	return func(id string, now group.Now, rs group.Records) group.Membership {
 		g := &Group{id: id, env: env, stateMeta: decodeStateMetadata(rs[group.Key{Type: typeStateMetadata}]), subscribers: map[string]int{}}
 		v := codec.ReadValue(rs[group.Key{Type: typeGroup}])
-		g.Tracker, g.hash = roster.Load(g.schema(), now, v.Int32(), rs), v.Int64()
+		g.Tracker, g.hash = membership.Load(g.schema(), now, v.Int32(), rs), v.Int64()
 		for _, m := range g.Members() {
 			g.countSubscribers(m.Data, 1)
 		}
@@ -65,9 +65,9 @@ func Loader(env Env) group.Loader {
 	}
 }
 
-func (g *Group) schema() roster.Schema[uuid.UUID, []string] {
-	type part = roster.Codec[uuid.UUID, []string]
-	return roster.Schema[uuid.UUID, []string]{
+func (g *Group) schema() membership.Schema[uuid.UUID, []string] {
+	type part = membership.Codec[uuid.UUID, []string]
+	return membership.Schema[uuid.UUID, []string]{
 		Shared: true, TargetEpochType: typeTargetEpoch,
 		SaveGroup: func(s *group.Step) { s.Put(typeGroup, "", codec.NewValue().Int32(g.Epoch).Int64(g.hash).Tags()) },
 		Session:   func(*Member) time.Duration { return g.env.Config(g.id).SessionTimeout },
@@ -86,16 +86,16 @@ func (g *Group) schema() roster.Schema[uuid.UUID, []string] {
 		},
 		Target: part{
 			Type:   typeTarget,
-			Encode: func(m *Member) []byte { return roster.AppendPartitions(codec.NewValue(), m.Target, nil).Tags() },
-			Decode: func(m *Member, r *codec.Reader) { m.Target = roster.ReadPartitions(r, nil) },
+			Encode: func(m *Member) []byte { return membership.AppendPartitions(codec.NewValue(), m.Target, nil).Tags() },
+			Decode: func(m *Member, r *codec.Reader) { m.Target = membership.ReadPartitions(r, nil) },
 		},
 		Current: part{
 			Type: typeCurrent,
 			Encode: func(m *Member) []byte {
-				return roster.AppendPartitions(codec.NewValue().Int32(m.Epoch).Int32(m.PreviousEpoch).Int8(0), m.Assigned, nil).Tags()
+				return membership.AppendPartitions(codec.NewValue().Int32(m.Epoch).Int32(m.PreviousEpoch).Int8(0), m.Assigned, nil).Tags()
 			},
 			Decode: func(m *Member, r *codec.Reader) {
-				m.Epoch, m.PreviousEpoch, _, m.Assigned = r.Int32(), r.Int32(), r.Int8(), roster.ReadPartitions(r, nil)
+				m.Epoch, m.PreviousEpoch, _, m.Assigned = r.Int32(), r.Int32(), r.Int8(), membership.ReadPartitions(r, nil)
 			},
 		},
 	}
@@ -133,7 +133,7 @@ type Heartbeat struct {
 type HeartbeatResponse struct {
 	Epoch      int32
 	Interval   time.Duration
-	Assignment roster.Partitions // nil: unchanged
+	Assignment membership.Partitions // nil: unchanged
 	// NeedsSync asks the caller to send a SyncStates and to carry out its operations.
 	NeedsSync bool
 }
@@ -148,9 +148,9 @@ func (h *Heartbeat) Check(groupID string) error {
 		fault = "the member id is empty"
 	case h.RackID != nil && *h.RackID == "":
 		fault = "the rack id is empty"
-	case h.Epoch < roster.LeaveEpoch:
+	case h.Epoch < membership.LeaveEpoch:
 		fault = "the member epoch is below -1"
-	case h.Epoch == roster.JoinEpoch && h.Topics == nil:
+	case h.Epoch == membership.JoinEpoch && h.Topics == nil:
 		fault = "the first heartbeat must list the subscribed topics"
 	default:
 		return nil
@@ -182,8 +182,8 @@ func (g *Group) Decide(s *group.Step, request any) error {
 }
 
 func (g *Group) heartbeat(s *group.Step, h *Heartbeat) error {
-	caller, conf := roster.Caller{MemberID: h.MemberID, Epoch: h.Epoch}, g.env.Config(g.id)
-	if h.Epoch == roster.LeaveEpoch {
+	caller, conf := membership.Caller{MemberID: h.MemberID, Epoch: h.Epoch}, g.env.Config(g.id)
+	if h.Epoch == membership.LeaveEpoch {
 		err := g.Leave(s, caller)
 		if err == nil {
 			s.Respond(&HeartbeatResponse{Epoch: h.Epoch})
@@ -226,7 +226,7 @@ func (g *Group) heartbeat(s *group.Step, h *Heartbeat) error {
 			a.Interval = min(a.Interval, time.Second)
 		}
 		if send || h.Topics != nil {
-			a.Assignment = roster.Partitions{}
+			a.Assignment = membership.Partitions{}
 			maps.Copy(a.Assignment, m.Assigned)
 		}
 		s.Respond(a)

@@ -103,7 +103,7 @@ const all = 1000
 type client struct {
 	id       string
 	epoch    int32
-	assigned roster.Partitions
+	assigned membership.Partitions
 }
 
 func (c *client) heartbeat(r *fixture, syncLimit int) {
@@ -216,7 +216,7 @@ func TestSimulationOfMembers(t *testing.T) {
 				c.heartbeat(r, all)
 			}
 		}
-		read := roster.Partitions{}
+		read := membership.Partitions{}
 		for _, c := range clients {
 			read.Add(r.topic, c.assigned[r.topic]...)
 			if len(c.assigned) != 1 {
@@ -239,16 +239,16 @@ func TestLegacyAssignmentOfAllPartitionsIsRecomputed(t *testing.T) {
 		}
 	}
 	beat()
-	whole, hash := roster.Partitions{r.topic: {0, 1, 2}}, fnv.New64a()
+	whole, hash := membership.Partitions{r.topic: {0, 1, 2}}, fnv.New64a()
 	hash.Write(codec.Writer{}.UUID(r.topic).ArrayLen(3))
 	for _, record := range r.log {
 		switch k, epoch := record.(*group.MembershipRecord), clients[0].epoch; k.Type {
 		case typeGroup:
 			k.Value = codec.NewValue().Int32(epoch).Int64(int64(hash.Sum64())).Tags()
 		case typeTarget:
-			k.Value = roster.AppendPartitions(codec.NewValue(), whole, nil).Tags()
+			k.Value = membership.AppendPartitions(codec.NewValue(), whole, nil).Tags()
 		case typeCurrent:
-			k.Value = roster.AppendPartitions(codec.NewValue().Int32(epoch).Int32(0).Int8(0), whole, nil).Tags()
+			k.Value = membership.AppendPartitions(codec.NewValue().Int32(epoch).Int32(0).Int8(0), whole, nil).Tags()
 		}
 	}
 	for _, c := range clients {
@@ -272,7 +272,7 @@ func TestAssignmentIsEvenAndSticky(t *testing.T) {
 			name := members[p%2]
 			topics[name] = append(topics[name], TopicPartition{uuid.UUID{name[0]}, int32(p / 2)})
 		}
-		var previous []roster.Partitions
+		var previous []membership.Partitions
 		for n := 1; n <= 15; n++ {
 			next := assign(topics, slices.Repeat([][]string{{"a", "b"}}, n), append(previous, nil))
 			loads, readers := make([]int, n), map[TopicPartition]int{}

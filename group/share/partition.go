@@ -175,9 +175,9 @@ func (p *Partition) archiveRecords(r *offsetRun) {
 }
 
 // extendStreak adds records to a streak, or begins a new one with them.
-func (p *Partition) extendStreak(s *private.DiscardStreak, b Batch) {
+func (p *Partition) extendStreak(s *kctlmsg.DiscardStreak, b Batch) {
 	if !s.IsOngoing(p.observed.Wall) {
-		*s = private.DiscardStreak{From: b.First}
+		*s = kctlmsg.DiscardStreak{From: b.First}
 	}
 	s.Records, s.From, s.LastMs = s.Records+b.Len(), min(s.From, b.First), p.observed.Wall
 }
@@ -260,7 +260,7 @@ func (p *Partition) DismissLosses(throughMs int64) {
 }
 
 // Discarded returns the counts, which may not be saved yet.
-func (p *Partition) Discarded() private.DiscardedRecords { return p.owner.Discarded }
+func (p *Partition) Discarded() kctlmsg.DiscardedRecords { return p.owner.Discarded }
 
 // FirstUndelivered returns the offset from which on nothing was delivered or skipped.
 func (p *Partition) FirstUndelivered() int64 { return p.end }

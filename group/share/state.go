@@ -99,7 +99,7 @@ type State struct {
 	// 0 if there was neither. The state covers no record that was appended in that epoch or later.
 	// Kafka has no such field.
 	UnseenEpoch int32
-	Discarded   private.DiscardedRecords // Kafka has no such field either
+	Discarded   kctlmsg.DiscardedRecords // Kafka has no such field either
 }
 
 // Truncated returns the state without the offsets from end on.

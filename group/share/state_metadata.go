@@ -22,7 +22,7 @@ const verifyInterval = time.Minute
 // coordinator completes the change.
 type stateMetadata struct {
 	names                     map[uuid.UUID]string
-	initializing, initialized roster.Partitions
+	initializing, initialized membership.Partitions
 	deleting                  map[uuid.UUID]bool
 	// awaited names, in order, the topics that members have subscribed to since before their creation,
 	// until they have states. All their records are younger than the group.
@@ -245,7 +245,7 @@ func sortedIDs[V any](m map[uuid.UUID]V) []uuid.UUID {
 
 func (l *stateMetadata) encode() []byte {
 	w := codec.NewValue()
-	for _, set := range []roster.Partitions{l.initializing, l.initialized} {
+	for _, set := range []membership.Partitions{l.initializing, l.initialized} {
 		w = w.ArrayLen(len(set))
 		for _, id := range sortedIDs(set) {
 			w = w.UUID(id).String(l.names[id]).Int32s(set[id]).Tags()
@@ -265,9 +265,9 @@ func (l *stateMetadata) encode() []byte {
 // decodeStateMetadata returns an empty ledger for a missing or damaged value. Later heartbeats list the
 // partitions again, and the stored share states are kept.
 func decodeStateMetadata(value []byte) stateMetadata {
-	l := stateMetadata{map[uuid.UUID]string{}, roster.Partitions{}, roster.Partitions{}, map[uuid.UUID]bool{}, nil}
+	l := stateMetadata{map[uuid.UUID]string{}, membership.Partitions{}, membership.Partitions{}, map[uuid.UUID]bool{}, nil}
 	r := codec.ReadValue(value)
-	for _, set := range []roster.Partitions{l.initializing, l.initialized, nil} {
+	for _, set := range []membership.Partitions{l.initializing, l.initialized, nil} {
 		for range r.ArrayLen(len(uuid.UUID{})) {
 			id := r.UUID()
 			l.names[id] = r.String()

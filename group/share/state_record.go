@@ -57,7 +57,7 @@ func (r StateRecord) EncodeValue() []byte {
 	if s.UnseenEpoch != 0 {
 		tags[tagUnseenEpoch] = codec.Writer{}.Int32(s.UnseenEpoch)
 	}
-	if s.Discarded != (private.DiscardedRecords{}) {
+	if s.Discarded != (kctlmsg.DiscardedRecords{}) {
 		for _, n := range storedFields(&s.Discarded) {
 			tags[tagDiscarded] = tags[tagDiscarded].Int64(*n)
 		}
@@ -68,7 +68,7 @@ func (r StateRecord) EncodeValue() []byte {
 	return w.Tags(tags[:]...)
 }
 
-func storedFields(g *private.DiscardedRecords) []*int64 {
+func storedFields(g *kctlmsg.DiscardedRecords) []*int64 {
 	return []*int64{
 		&g.Records, &g.Dropped.Records, &g.Dropped.From, &g.Dropped.LastMs,
 		&g.Deleted.Records, &g.Deleted.From, &g.Deleted.LastMs,

@@ -26,7 +26,7 @@ type EndpointDirectory struct {
 // Host lists the input partitions, by topic, of the tasks that run behind an endpoint.
 type Host struct {
 	Endpoint
-	Active, Standby roster.Set[string]
+	Active, Standby membership.Set[string]
 }
 
 func (g *Group) currentDirectory() *EndpointDirectory {
@@ -40,7 +40,7 @@ func (g *Group) currentDirectory() *EndpointDirectory {
 		}
 		h, ok := hosts[*m.Data.Endpoint]
 		if !ok {
-			h = Host{*m.Data.Endpoint, roster.Set[string]{}, roster.Set[string]{}}
+			h = Host{*m.Data.Endpoint, membership.Set[string]{}, membership.Set[string]{}}
 			hosts[h.Endpoint], d.Hosts = h, append(d.Hosts, h)
 		}
 		a := assignmentOf(m.Assigned)
@@ -57,7 +57,7 @@ func (g *Group) currentDirectory() *EndpointDirectory {
 
 // addInputs adds the input partitions of tasks to a set. It skips the partitions that a
 // subtopology's smaller input topics lack.
-func (g *Group) addInputs(to roster.Set[string], tasks Tasks) {
+func (g *Group) addInputs(to membership.Set[string], tasks Tasks) {
 	for id, partitions := range tasks {
 		for _, topic := range g.inputs[id] {
 			n, _ := slices.BinarySearch(partitions, g.layout.partitions[topic])
@@ -76,7 +76,7 @@ type Description struct {
 
 // MemberDescription is a member in a Description.
 type MemberDescription struct {
-	roster.Caller
+	membership.Caller
 	ClientInfo
 	RackID, ClientID, ClientHost string
 	Assignment, Target           Assignment
@@ -104,8 +104,8 @@ func (g *Group) Describe() Description {
 }
 
 // Inputs returns the partitions, by topic, that a member's active tasks read.
-func (g *Group) Inputs(m *member) roster.Set[string] {
-	inputs := roster.Set[string]{}
+func (g *Group) Inputs(m *member) membership.Set[string] {
+	inputs := membership.Set[string]{}
 	if g.layout != nil {
 		g.addInputs(inputs, assignmentOf(m.Assigned).Active)
 	}

@@ -14,7 +14,7 @@ import (
 
 // Heartbeat is a member's request. After the join, fields that are nil or empty mean "as before".
 type Heartbeat struct {
-	roster.Caller
+	membership.Caller
 	ClientInfo
 	RackID, ClientID, ClientHost string
 	RebalanceTimeout             time.Duration // negative: as before
@@ -62,13 +62,13 @@ func (h *Heartbeat) Check() error {
 	switch {
 	case h.MemberID == "":
 		return invalid("the member id is empty")
-	case h.Epoch < roster.StaticLeaveEpoch:
+	case h.Epoch < membership.StaticLeaveEpoch:
 		return invalid("invalid member epoch %d", h.Epoch)
-	case h.Epoch == roster.StaticLeaveEpoch && h.InstanceID == "":
+	case h.Epoch == membership.StaticLeaveEpoch && h.InstanceID == "":
 		return invalid("only a static member can leave with epoch -2")
-	case (h.Epoch == roster.JoinEpoch) != (h.Topology != nil):
+	case (h.Epoch == membership.JoinEpoch) != (h.Topology != nil):
 		return invalid("a member must send its topology when it joins, and only then")
-	case h.Epoch != roster.JoinEpoch:
+	case h.Epoch != membership.JoinEpoch:
 		return nil
 	case h.RebalanceTimeout < 0:
 		return invalid("a joining member must specify its rebalance timeout")
@@ -81,7 +81,7 @@ func (h *Heartbeat) Check() error {
 // Decide handles a *Heartbeat.
 func (g *Group) Decide(s *group.Step, request any) error {
 	h := request.(*Heartbeat)
-	if h.Epoch < roster.JoinEpoch {
+	if h.Epoch < membership.JoinEpoch {
 		return g.leave(s, h)
 	}
 	conf, owned, first := g.env.Config(), h.Owned.taskRoles(), g.Len() == 0
@@ -168,7 +168,7 @@ func (t *Topology) canonical() []byte {
 // input changed.
 func (g *Group) updateMember(m *member, h *Heartbeat) bool {
 	c, before := &m.Data, m.Data
-	if h.Epoch == roster.JoinEpoch {
+	if h.Epoch == membership.JoinEpoch {
 		*c = ClientInfo{TopologyEpoch: h.Topology.Epoch}
 	}
 	m.ClientID, m.ClientHost, m.RackID = h.ClientID, h.ClientHost, cmp.Or(h.RackID, m.RackID)
@@ -191,7 +191,7 @@ func (g *Group) updateMember(m *member, h *Heartbeat) bool {
 	return c.ProcessID != before.ProcessID || !slices.Equal(c.Tags, before.Tags)
 }
 
-func (g *Group) planAssignment(conf *config.StreamsGroup) roster.AssignmentPlanner[taskRole, ClientInfo] {
+func (g *Group) planAssignment(conf *config.StreamsGroup) membership.AssignmentPlanner[taskRole, ClientInfo] {
 	return func(members []*member) func() []taskRoles {
 		topology, tasks := g.topology, g.layout.tasks
 		if g.layout.problem != nil {

@@ -77,7 +77,7 @@ func encodeCurrentAssignment(m *member) []byte {
 }
 
 func decodeCurrentAssignment(m *member, r *codec.Reader) {
-	m.Epoch, m.PreviousEpoch, m.State = r.Int32(), r.Int32(), roster.MemberState(r.Int8()-1)
+	m.Epoch, m.PreviousEpoch, m.State = r.Int32(), r.Int32(), membership.MemberState(r.Int8()-1)
 	m.Assigned = readTaskRoles(r, &m.AssignedEpochs)
 	m.Revoking = readTaskRoles(r, &m.AssignedEpochs).Minus(m.Assigned) // an active task that becomes a standby keeps its state
 }

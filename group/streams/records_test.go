@@ -36,7 +36,7 @@ func kafkaRecords(t testing.TB) (records []*group.MembershipRecord) {
 func TestRecordEncodingMatchesKafka(t *testing.T) {
 	seen := map[int16]bool{}
 	for _, r := range kafkaRecords(t) {
-		if r.Tombstone() || r.Type == typeTargetEpoch { // package roster writes that one
+		if r.Tombstone() || r.Type == typeTargetEpoch { // package membership writes that one
 			continue
 		}
 		var got []byte

@@ -1,5 +1,5 @@
 // Package streams decides for the groups of Kafka Streams applications (KIP-1071). Members bring their topology. The group
-// derives the tasks and the internal topics from it, and assigns active and standby tasks. Package roster does the rest.
+// derives the tasks and the internal topics from it, and assigns active and standby tasks. Package membership does the rest.
 //
 // Invariants:
 //  1. at most one member runs a task as active.
@@ -55,11 +55,11 @@ func (c *ClientInfo) tag(key string) string {
 	return ""
 }
 
-type member = roster.Member[taskRole, ClientInfo]
+type member = membership.Member[taskRole, ClientInfo]
 
 // Group is the group.Membership of a streams group.
 type Group struct {
-	*roster.Tracker[taskRole, ClientInfo]
+	*membership.Tracker[taskRole, ClientInfo]
 	env   Env
 	basis assignmentBasis
 
@@ -80,10 +80,10 @@ type Group struct {
 func Load(env Env, now group.Now, rs group.Records) *Group {
 	epoch, basis := decodeGroup(codec.ReadValue(rs[group.Key{Type: typeGroup}]))
 	g := &Group{env: env, basis: basis}
-	g.Tracker = roster.Load(roster.Schema[taskRole, ClientInfo]{
-		Member: roster.Codec[taskRole, ClientInfo]{Type: typeMember, Encode: encodeMember, Decode: decodeMember},
-		Target: roster.Codec[taskRole, ClientInfo]{Type: typeTarget, Encode: encodeTarget, Decode: decodeTarget},
-		Current: roster.Codec[taskRole, ClientInfo]{
+	g.Tracker = membership.Load(membership.Schema[taskRole, ClientInfo]{
+		Member: membership.Codec[taskRole, ClientInfo]{Type: typeMember, Encode: encodeMember, Decode: decodeMember},
+		Target: membership.Codec[taskRole, ClientInfo]{Type: typeTarget, Encode: encodeTarget, Decode: decodeTarget},
+		Current: membership.Codec[taskRole, ClientInfo]{
 			Type: typeCurrent, Encode: encodeCurrentAssignment, Decode: decodeCurrentAssignment,
 		},
 		TargetEpochType: typeTargetEpoch,

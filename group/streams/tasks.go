@@ -15,7 +15,7 @@ type Task struct {
 }
 
 // Tasks holds partitions by subtopology.
-type Tasks = roster.Set[string]
+type Tasks = membership.Set[string]
 
 // Assignment holds the tasks of one member. Karst never assigns warm-up tasks, and treats those
 // that it reads as standby tasks.
@@ -30,7 +30,7 @@ type taskRole struct {
 	input       bool
 }
 
-type taskRoles = roster.Set[taskRole]
+type taskRoles = membership.Set[taskRole]
 
 func inputRole(subtopology string) taskRole { return taskRole{subtopology, true} }
 func stateRole(subtopology string) taskRole { return taskRole{subtopology, false} }
@@ -64,7 +64,7 @@ func assignmentOf(c taskRoles) Assignment {
 }
 
 // epochs are the member epochs at which a member was given its tasks.
-type epochs = *roster.Epochs[taskRole]
+type epochs = *membership.Epochs[taskRole]
 
 // appendTaskRoles writes the lists of active, standby and warm-up tasks. Unless since is nil,
 // active tasks carry their epochs.
@@ -80,7 +80,7 @@ func appendTasks(w codec.Writer, tasks Tasks, since epochs) codec.Writer {
 		if since != nil {
 			tag = tag.ArrayLen(len(tasks[id]))
 			for _, p := range tasks[id] {
-				tag = tag.Int32(since.Get(roster.Element[taskRole]{Key: inputRole(id), Partition: p}))
+				tag = tag.Int32(since.Get(membership.Element[taskRole]{Key: inputRole(id), Partition: p}))
 			}
 		}
 		w = w.String(id).Int32s(tasks[id]).Tags(tag)
@@ -106,7 +106,7 @@ func readTasks(r *codec.Reader, into Tasks, since epochs) {
 				return
 			}
 			for i, p := range partitions {
-				since.Set(roster.Element[taskRole]{Key: inputRole(id), Partition: p}, granted[i])
+				since.Set(membership.Element[taskRole]{Key: inputRole(id), Partition: p}, granted[i])
 			}
 		})
 	}

@@ -1,6 +1,6 @@
-// Package collect adds the Prometheus collectors of a component to a registry, and removes them.
+// Package promutil adds the Prometheus collectors of a component to a registry, and removes them.
 // A nil registry means that the component's metrics are not exported.
-package collect
+package promutil
 
 import "github.com/prometheus/client_golang/prometheus"
 

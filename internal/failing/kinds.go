@@ -1,4 +1,4 @@
-package failing
+package taskhealth
 
 // Kind is a kind of background work. Its text is a metric label, and must not change between
 // releases.

@@ -1,4 +1,4 @@
-// Package failing knows which of a broker's background work fails, since when, and why.
+// Package taskhealth knows which of a broker's background work fails, since when, and why.
 //
 // A retry loop, or a component that must load before it serves, has no caller to return its error
 // to. It reports the outcome of each attempt to the broker's Tracker. The metrics
@@ -7,7 +7,7 @@
 // A failure must also end, or the finding would outlive its cause. It ends when the same Task
 // succeeds, when its Owner ends, or by its Expiry. Work that runs only for a client's request is
 // repeated by Retry, because otherwise nobody would notice that the cause is gone.
-package failing
+package taskhealth
 
 import (
 	"cmp"
@@ -168,7 +168,7 @@ func (t *Tracker) Retry(w Task, err error, attempt func(context.Context) error) 
 	}
 	t.mu.retrying[w] = true
 	t.retries.Go(func(ctx context.Context) {
-		for tick.Sleep(ctx.Done(), retryInterval) {
+		for timeutil.Sleep(ctx.Done(), retryInterval) {
 			var err error
 			if w.Owner == nil || !w.Owner.Ended() {
 				err = attempt(ctx)

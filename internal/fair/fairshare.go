@@ -1,4 +1,4 @@
-// Package fair keeps one principal from using up what all principals share, such as a broker's
+// Package fairshare keeps one principal from using up what all principals share, such as a broker's
 // streams or the registry's space.
 //
 // Until the limit is reached, anybody may take more. Beyond it there is a reserve of a quarter of
@@ -6,7 +6,7 @@
 // takes, the others still get a share, and the sum stays bounded. Dividing the limit itself would
 // be simpler, but many clusters have one principal that does all the work, and those without logins
 // have no second one. Such a principal keeps the whole limit.
-package fair
+package fairshare
 
 import "sync"
 

@@ -39,7 +39,7 @@ func Fetch(ctx context.Context, admin *kadm.Client, group string) (kadm.OffsetRe
 // FetchMany is Fetch for several groups. The result has an entry for each of them.
 func FetchMany(ctx context.Context, admin *kadm.Client, groups ...string) kadm.FetchOffsetsResponses {
 	all := make(kadm.FetchOffsetsResponses, len(groups))
-	backoff := tick.Backoff{First: 50 * time.Millisecond, Max: time.Second}
+	backoff := timeutil.Backoff{First: 50 * time.Millisecond, Max: time.Second}
 	for retries := 0; ; retries++ {
 		fetched := admin.FetchManyOffsets(ctx, groups...)
 		var failed []string
@@ -52,7 +52,7 @@ func FetchMany(ctx context.Context, admin *kadm.Client, groups ...string) kadm.F
 			}
 			all[group] = r
 		}
-		if len(failed) == 0 || retries == maxRetries || !tick.Sleep(ctx.Done(), backoff.Delay(retries)) {
+		if len(failed) == 0 || retries == maxRetries || !timeutil.Sleep(ctx.Done(), backoff.Delay(retries)) {
 			return all
 		}
 		groups = failed

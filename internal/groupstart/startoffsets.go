@@ -1,8 +1,8 @@
-// Package groupstart stores where a group member starts in partitions that have no committed offset.
+// Package startoffsets stores where a group member starts in partitions that have no committed offset.
 //
 // franz-go commits only partitions that delivered records; Java's consumer commits every assigned one. Without such a
 // commit, a member that starts at the end and stops before the first record skips all that is written until it returns.
-package groupstart
+package startoffsets
 
 import (
 	"context"

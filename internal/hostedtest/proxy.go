@@ -1,7 +1,7 @@
-// Package hostedtest makes one broker answer as a hosted Kafka service does, so that a mirror can
+// Package managedkafka makes one broker answer as a hosted Kafka service does, so that a mirror can
 // be tested against it. It shows what the services document, or what their users have reported,
 // and is no proof of how a real one behaves.
-package hostedtest
+package managedkafka
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package hostedtest
+package managedkafka
 
 import (
 	"bytes"
@@ -134,7 +134,7 @@ func (s *Service) rewriteFetch(ctx context.Context, r *kmsg.FetchResponse) int64
 		}
 	}
 	if had > 0 && has == 0 {
-		tick.Sleep(ctx.Done(), 100*time.Millisecond) // a broker with nothing to send would have waited
+		timeutil.Sleep(ctx.Done(), 100*time.Millisecond) // a broker with nothing to send would have waited
 	}
 	return int64(has)
 }

@@ -1,4 +1,4 @@
-package hostedtest
+package managedkafka
 
 import "github.com/twmb/franz-go/pkg/kmsg"
 

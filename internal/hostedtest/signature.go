@@ -1,4 +1,4 @@
-package hostedtest
+package managedkafka
 
 import (
 	"crypto/hmac"

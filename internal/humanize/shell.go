@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/internal/pattern"
 )
 
-var plainWord = pattern.New(`^[\w.,:/-]+$`)
+var plainWord = lazyregexp.New(`^[\w.,:/-]+$`)
 
 // ShellQuote writes a text so that a shell reads it as one word, with exactly these characters.
 func ShellQuote(s string) string {

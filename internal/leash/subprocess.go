@@ -1,4 +1,4 @@
-// Package leash runs programs that must neither outlive this process nor pass a deadline.
+// Package subprocess runs programs that must neither outlive this process nor pass a deadline.
 //
 // A process that is killed or stopped can enforce nothing. So a second process, the guard, learns
 // through a pipe which program runs and for how long it may. It kills the program's process group
@@ -7,7 +7,7 @@
 //
 // The guard also witnesses signals. Like the program it has a session of its own, so a signal for
 // this process or its group reaches neither, and one for all processes of a service reaches both.
-package leash
+package subprocess
 
 import (
 	"bufio"

@@ -1,4 +1,4 @@
-// Package lobby limits the memory and the file descriptors of unauthenticated connections, on all
+// Package preauth limits the memory and the file descriptors of unauthenticated connections, on all
 // ports together. The Limiter is the set of connections that have not logged in yet, and a Slot is
 // the slot that one such connection holds.
 //
@@ -11,7 +11,7 @@
 //
 // Thousands of legitimate clients that connect at once look like a flood, but they log in. So the
 // time for which a peer may stay silent shrinks with each eviction, and grows with each login.
-package lobby
+package preauth
 
 import (
 	"cmp"

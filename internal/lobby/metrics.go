@@ -1,4 +1,4 @@
-package lobby
+package preauth
 
 import "github.com/prometheus/client_golang/prometheus"
 

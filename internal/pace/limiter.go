@@ -1,11 +1,11 @@
-// Package pace is a rate limiter. It limits the rates of replication, replays, compaction, moves
+// Package ratelimit is a rate limiter. It limits the rates of replication, replays, compaction, moves
 // between disks, scrubbing and kctl's producers.
 //
 // A Pacer is a token bucket that may go into debt, because most callers learn a size only after
 // they have transferred it. golang.org/x/time/rate does not fit: it refuses amounts above its
 // burst, a rate of 0 is an error there instead of a pause, and a reservation keeps its delay when
 // the rate changes.
-package pace
+package ratelimit
 
 import (
 	"context"
@@ -108,7 +108,7 @@ func (p *Limiter) Wait(ctx context.Context, n int64) error {
 	now := p.now()
 	pos := p.Enqueue(n, now) - Position(n)
 	for delay := p.DelayUntil(pos, now); delay > p.Slack && ctx.Err() == nil; delay = p.DelayUntil(pos, p.now()) {
-		tick.Sleep(ctx.Done(), delay)
+		timeutil.Sleep(ctx.Done(), delay)
 	}
 	return ctx.Err()
 }

@@ -1,6 +1,6 @@
-// Package pattern compiles regular expressions: our own at first use, and those of clients within
+// Package lazyregexp compiles regular expressions: our own at first use, and those of clients within
 // bounds.
-package pattern
+package lazyregexp
 
 import (
 	"fmt"

@@ -67,7 +67,7 @@ type reader struct {
 	verbatim bool // the logical line has no escapes
 }
 
-var neededEscape = pattern.New(`\\[\\:=#! ]|\\u[0-9a-fA-F]{4}|^\\$`)
+var neededEscape = lazyregexp.New(`\\[\\:=#! ]|\\u[0-9a-fA-F]{4}|^\\$`)
 
 // next reads the next logical line that is neither empty nor a comment.
 func (r *reader) next() bool {

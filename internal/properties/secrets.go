@@ -13,13 +13,13 @@ import (
 // becomes part of the value before it.
 
 var (
-	secretName     = pattern.New(`(?i)pass|pwd|secre|key|jaas|token|cert|credential|login`)
-	nameWithSecret = pattern.New(`(?i)(password|secret|passphrase|(keystore|secret)\.key|key\.pem|` +
+	secretName     = lazyregexp.New(`(?i)pass|pwd|secre|key|jaas|token|cert|credential|login`)
+	nameWithSecret = lazyregexp.New(`(?i)(password|secret|passphrase|(keystore|secret)\.key|key\.pem|` +
 		`jaas\.config|\.token)[^.]`)
-	dottedName = pattern.New(`^[^"'+/;]+\.[^"'+/;]*$`)
-	singleWord = pattern.New(`^([A-Z][A-Z0-9_]*|[a-z_-]+|[a-z]+([A-Z][a-z]+)+)$`)
+	dottedName = lazyregexp.New(`^[^"'+/;]+\.[^"'+/;]*$`)
+	singleWord = lazyregexp.New(`^([A-Z][A-Z0-9_]*|[a-z_-]+|[a-z]+([A-Z][a-z]+)+)$`)
 
-	secretValue = pattern.New(`(?is)PRIVATE KEY-----|LoginModule\s+\w+\s|://[^/@\s]*:[^/@\s]*@|` +
+	secretValue = lazyregexp.New(`(?is)PRIVATE KEY-----|LoginModule\s+\w+\s|://[^/@\s]*:[^/@\s]*@|` +
 		`(passwords?|secret|passphrase|(keystore|secret)\.key|jaas\.config)\s*=`)
 )
 

@@ -1,4 +1,4 @@
-// Package providers resolves references to Kafka's config providers (KIP-421) for files,
+// Package configprovider resolves references to Kafka's config providers (KIP-421) for files,
 // directories and environment variables, with their allow-lists (KIP-993).
 //
 // It serves only the settings that an operator gives to a process. A value that arrives in a
@@ -6,7 +6,7 @@
 //
 // Kafka leaves a reference that it cannot resolve in the value, where it then serves as a password.
 // Here that is an error.
-package providers
+package configprovider
 
 import (
 	"cmp"
@@ -29,7 +29,7 @@ const Setting = "config.providers"
 const kafkaPackage = "org.apache.kafka.common.config.provider."
 
 // reference is ${PROVIDER:[PATH:]KEY}.
-var reference = pattern.New(`\$\{([^}:]*):(?:([^}]*?):)?([^}]*)\}`)
+var reference = lazyregexp.New(`\$\{([^}:]*):(?:([^}]*?):)?([^}]*)\}`)
 
 // Resolver resolves references with the providers that Settings configure.
 type Resolver struct {

@@ -1,5 +1,5 @@
-// Package stall disconnects HTTP clients that hold memory and make no progress.
-package stall
+// Package slowclient disconnects HTTP clients that hold memory and make no progress.
+package slowclient
 
 import (
 	"context"

@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/internal/pattern"
 )
 
-var negativeNumber = pattern.New(`^-\d+(\.\d+)?$`)
+var negativeNumber = lazyregexp.New(`^-\d+(\.\d+)?$`)
 
 // EscapeFormula prepares text for a CSV cell. It puts an apostrophe wherever a spreadsheet could
 // read the text as a formula. That includes the positions after a semicolon, tab or line break,

@@ -1,7 +1,7 @@
-// Package tick has aligned timers for periodic work, a sleep that can be interrupted, and the call
+// Package timeutil has aligned timers for periodic work, a sleep that can be interrupted, and the call
 // that wakes a waiting goroutine. Periodic work runs at multiples of its interval on the wall
 // clock, so that an idle process wakes once for all of it.
-package tick
+package timeutil
 
 import "time"
 

@@ -1,6 +1,6 @@
-// Package tidy tests the rules that the compiler does not check: imports, pure packages, sizes of
+// Package lint tests the rules that the compiler does not check: imports, pure packages, sizes of
 // files and lines, conditions, and names in comments and documents.
-package tidy
+package lint
 
 import (
 	"go/ast"

@@ -1,4 +1,4 @@
-package timetext
+package timeparse
 
 import (
 	"cmp"
@@ -25,8 +25,8 @@ var (
 	isoTimeUnits = map[string]time.Duration{"h": time.Hour, "m": time.Minute, "s": time.Second}
 
 	// A term is the digits before the point, the point with the digits after it, and a unit.
-	termForm = pattern.New(`^(\d*)(\.\d*)?([^\d.]+)`)
-	capitalM = pattern.New(`([\d.]+)[^\d.\pL]*M(?:\PL|$)`)
+	termForm = lazyregexp.New(`^(\d*)(\.\d*)?([^\d.]+)`)
+	capitalM = lazyregexp.New(`([\d.]+)[^\d.\pL]*M(?:\PL|$)`)
 
 	errSyntax  = errors.New("not a duration such as 500ms, 90s, 1h30m or 7d")
 	errTooLong = fmt.Errorf("longer than %d years", math.MaxInt64/(365*day))

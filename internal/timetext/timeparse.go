@@ -1,6 +1,6 @@
-// Package timetext reads durations and times as people type them and as databases export them, for
+// Package timeparse reads durations and times as people type them and as databases export them, for
 // kctl, the console and settings. A text that has two readings, or does not fit, is refused.
-package timetext
+package timeparse
 
 import (
 	"cmp"
@@ -86,11 +86,11 @@ func MayBeSecondsOrYear(s string) bool {
 }
 
 var (
-	dateForm = pattern.New(`^(\d{4}-\d\d-\d\d)(?:[Tt ] *(\d\d?:\d\d)(:\d\d(?:[.,]\d+)?)? *(.*))?$`)
+	dateForm = lazyregexp.New(`^(\d{4}-\d\d-\d\d)(?:[Tt ] *(\d\d?:\d\d)(:\d\d(?:[.,]\d+)?)? *(.*))?$`)
 	// A name after an offset only repeats it: Go prints "+0100 CET", Java "+01:00[Europe/Paris]".
-	offsetForm = pattern.New(`^(?i:(?:UTC|GMT) ?)?([+-])(\d\d?|\d{4}|\d\d?:\d\d)(?: [A-Z]{3,5}| ?\[.+\]| \(.+\))?$`)
-	utcForm    = pattern.New(`^(?i:Z|UTC?|GMT)(?:\[.+\])?$`)
-	regionForm = pattern.New(`^\[?([A-Z][A-Za-z]+(?:/[A-Z][\w+-]+)+)\]?$`)
+	offsetForm = lazyregexp.New(`^(?i:(?:UTC|GMT) ?)?([+-])(\d\d?|\d{4}|\d\d?:\d\d)(?: [A-Z]{3,5}| ?\[.+\]| \(.+\))?$`)
+	utcForm    = lazyregexp.New(`^(?i:Z|UTC?|GMT)(?:\[.+\])?$`)
+	regionForm = lazyregexp.New(`^\[?([A-Z][A-Za-z]+(?:/[A-Z][\w+-]+)+)\]?$`)
 )
 
 // Date reads a date as ISO 8601, SQL, HTTP and mail write it, with an optional time and zone.

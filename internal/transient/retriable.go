@@ -1,10 +1,10 @@
-// Package transient tells which errors of a franz-go consumer go away by themselves.
+// Package retriable tells which errors of a franz-go consumer go away by themselves.
 //
 // A poll returns two kinds of errors in one list. Some need a person, such as a missing permission.
 // The others are only notices: franz-go has already rejoined the group or moved to where the log
 // continues. A consumer that exits on such a notice would fail at every long pause and coordinator
 // restart.
-package transient
+package retriable
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package transient
+package retriable
 
 import (
 	"crypto/tls"

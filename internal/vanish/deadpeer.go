@@ -1,7 +1,7 @@
-// Package vanish has the socket options that end a TCP connection within seconds when the machine
+// Package deadpeer has the socket options that end a TCP connection within seconds when the machine
 // at its other end has vanished. Such a machine closes nothing, so TCP would wait for a quarter of
 // an hour. Where a system lacks an option, its default applies.
-package vanish
+package deadpeer
 
 import (
 	"net"

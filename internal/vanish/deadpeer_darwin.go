@@ -1,4 +1,4 @@
-package vanish
+package deadpeer
 
 import "golang.org/x/sys/unix"
 

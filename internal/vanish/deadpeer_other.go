@@ -1,6 +1,6 @@
 //go:build !linux && !darwin && !windows
 
-package vanish
+package deadpeer
 
 import "errors"
 

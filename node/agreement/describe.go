@@ -1,4 +1,4 @@
-package agreement
+package expiryservice
 
 import (
 	"fmt"
@@ -8,23 +8,23 @@ import (
 )
 
 // Describe returns what this broker knows of the brokers' clocks and defaults.
-func (s *Service) Describe() *private.ExpiryStatus {
+func (s *Service) Describe() *kctlmsg.ExpiryStatus {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.read()
 	leap, atStart := s.state.UnconfirmedJump(now)
 	skews, sure := s.state.Skews()
-	a := &private.ExpiryStatus{
+	a := &kctlmsg.ExpiryStatus{
 		AwaitingPeers: !s.state.Ready(), ClockJumpMs: leap.Milliseconds(), JumpAtStartup: atStart,
 		SkewMs: map[int32]int64{}, NoMajority: !sure,
 	}
 	for id, skew := range skews {
-		if skew.Abs() > agree.MaxSkew {
+		if skew.Abs() > expiry.MaxSkew {
 			a.SkewMs[int32(id)] = skew.Milliseconds()
 		}
 	}
 	for _, d := range s.state.Differences(s.o.Image(), now) {
-		out := private.DefaultMismatch{
+		out := kctlmsg.DefaultMismatch{
 			Names: d.BrokerNames(), AffectsDeletion: d.ControlsDeletion, Effective: d.Effective, ForMs: d.UnchangedFor.Milliseconds(),
 			Values: map[int32]string{},
 		}
@@ -43,7 +43,7 @@ func (s *Service) Describe() *private.ExpiryStatus {
 }
 
 // warnings returns the lines for the broker's log. Each stays the same while its cause lasts.
-func warnings(a *private.ExpiryStatus) (lines []string) {
+func warnings(a *kctlmsg.ExpiryStatus) (lines []string) {
 	switch {
 	case a.ClockJumpMs == 0 || a.AwaitingPeers:
 	case a.JumpAtStartup:

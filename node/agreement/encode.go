@@ -1,4 +1,4 @@
-package agreement
+package expiryservice
 
 import (
 	"time"
@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/cluster/wire"
 )
 
-func encode(m agree.Message) *wire.PbAgree {
+func encode(m expiry.Message) *wire.PbAgree {
 	p := &wire.PbAgree{
 		Reports: map[int32]*wire.PbAgree_Report{}, ReportsHash: uint64(m.Hash),
 		Wall: m.Wall.UnixMilli(), Steady: m.Steady.UnixMilli(), Ran: m.Ran.UnixMilli(),
@@ -22,18 +22,18 @@ func encode(m agree.Message) *wire.PbAgree {
 	return p
 }
 
-func decode(p *wire.PbAgree) agree.Message {
-	m := agree.Message{
-		Reports: map[metadata.BrokerID]agree.SettingsReport{}, Hash: agree.Hash(p.GetReportsHash()),
+func decode(p *wire.PbAgree) expiry.Message {
+	m := expiry.Message{
+		Reports: map[metadata.BrokerID]expiry.SettingsReport{}, Hash: expiry.Hash(p.GetReportsHash()),
 		Wall: time.UnixMilli(p.GetWall()), Steady: time.UnixMilli(p.GetSteady()), Ran: time.UnixMilli(p.GetRan()),
 	}
 	for id, r := range p.GetReports() {
-		report := agree.SettingsReport{Static: r.GetStatic()}
+		report := expiry.SettingsReport{Static: r.GetStatic()}
 		copy(report.Incarnation[:], r.GetIncarnation())
 		m.Reports[metadata.BrokerID(id)] = report
 	}
 	for _, downtime := range p.GetPauses() {
-		m.Pauses = append(m.Pauses, agree.Downtime{From: time.UnixMilli(downtime.GetFrom()), To: time.UnixMilli(downtime.GetTo())})
+		m.Pauses = append(m.Pauses, expiry.Downtime{From: time.UnixMilli(downtime.GetFrom()), To: time.UnixMilli(downtime.GetTo())})
 	}
 	return m
 }

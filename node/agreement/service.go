@@ -1,6 +1,6 @@
-// Package agreement runs package agree on a broker: it exchanges defaults and clocks with the other
+// Package expiryservice runs package expiry on a broker: it exchanges defaults and clocks with the other
 // brokers, and stores what it has learnt.
-package agreement
+package expiryservice
 
 import (
 	"context"
@@ -32,13 +32,13 @@ type Options struct {
 	LogDirs      []string
 	Wall, Uptime func() time.Time
 	Image        func() *metadata.Image
-	Cluster      func() agree.Cluster
+	Cluster      func() expiry.Cluster
 	// Link must not send a call to a broker that does not know it.
 	Link wire.Caller
 	// Changed is called from Run after the settings in Defaults have changed. Reported is called after
 	// any change of Defaults, which includes a broker's restart with the same settings.
 	Changed, Reported func()
-	Failures          *failing.Tracker
+	Failures          *taskhealth.Tracker
 	Logger            *slog.Logger
 }
 
@@ -47,12 +47,12 @@ type Service struct {
 	o             Options
 	call, publish chan struct{} // capacity 1
 	ready         chan struct{} // closed once settled defaults are in force
-	defaults      atomic.Pointer[agree.Defaults]
+	defaults      atomic.Pointer[expiry.Defaults]
 	skewed        atomic.Pointer[map[metadata.BrokerID]time.Duration]
 	checked       atomic.Pointer[checkedWall]
 
 	mu      sync.Mutex
-	state   *agree.State
+	state   *expiry.State
 	brokers []*metadata.Broker // the registrations when the state last tracked the cluster
 	logged  []string           // the warnings that still hold
 }
@@ -66,53 +66,53 @@ type checkedWall struct {
 // Open reads what the broker's last run has stored.
 func Open(o Options) *Service {
 	s := &Service{o: o, call: make(chan struct{}, 1), publish: make(chan struct{}, 1), ready: make(chan struct{})}
-	s.state = agree.New(o.Self, o.Static, s.load(), s.read())
+	s.state = expiry.New(o.Self, o.Static, s.load(), s.read())
 	s.endRound()
 	s.defaults.Store(new(s.state.Defaults()))
 	return s
 }
 
 // read drops the wall clock's monotonic part, which would hide its steps.
-func (s *Service) read() agree.ClockReading {
-	return agree.ClockReading{Wall: s.o.Wall().Round(0), Uptime: s.o.Uptime()}
+func (s *Service) read() expiry.ClockReading {
+	return expiry.ClockReading{Wall: s.o.Wall().Round(0), Uptime: s.o.Uptime()}
 }
 
-// Now is agree.State.Now.
-func (s *Service) Now() time.Time { return s.readClock((*agree.State).Now) }
+// Now is expiry.State.Now.
+func (s *Service) Now() time.Time { return s.readClock((*expiry.State).Now) }
 
-// Cutoff is agree.State.Cutoff.
+// Cutoff is expiry.State.Cutoff.
 func (s *Service) Cutoff(term time.Duration) time.Time {
-	return s.readClock(func(state *agree.State, now agree.ClockReading) time.Time { return state.Cutoff(term, now) })
+	return s.readClock(func(state *expiry.State, now expiry.ClockReading) time.Time { return state.Cutoff(term, now) })
 }
 
-// Timestamp is agree.State.Timestamp. It takes no lock while the wall clock is right.
+// Timestamp is expiry.State.Timestamp. It takes no lock while the wall clock is right.
 func (s *Service) Timestamp() time.Time {
 	if wall, c := s.o.Wall(), s.checked.Load(); c.correct && !c.hasStepped(wall) {
 		return wall
 	}
-	return s.readClock((*agree.State).Timestamp)
+	return s.readClock((*expiry.State).Timestamp)
 }
 
 func (c *checkedWall) hasStepped(wall time.Time) bool {
-	return (wall.Sub(c.wall) - time.Since(c.mono)).Abs() > agree.MaxSkew
+	return (wall.Sub(c.wall) - time.Since(c.mono)).Abs() > expiry.MaxSkew
 }
 
 // readClock reads one of the state's clocks. After a step of the wall clock, it has the others asked at
 // once whether theirs have stepped too.
-func (s *Service) readClock(clock func(*agree.State, agree.ClockReading) time.Time) time.Time {
+func (s *Service) readClock(clock func(*expiry.State, expiry.ClockReading) time.Time) time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.read()
 	if s.checked.Load().hasStepped(now.Wall) {
-		tick.Wake(s.call)
+		timeutil.Wake(s.call)
 	}
 	return clock(s.state, now)
 }
 
 // Defaults returns the other brokers' defaults. It takes no lock.
-func (s *Service) Defaults() agree.Defaults { return *s.defaults.Load() }
+func (s *Service) Defaults() expiry.Defaults { return *s.defaults.Load() }
 
-// WrongClocks is agree.State.WrongClocks after the last round of calls.
+// WrongClocks is expiry.State.WrongClocks after the last round of calls.
 func (s *Service) WrongClocks() map[metadata.BrokerID]time.Duration { return *s.skewed.Load() }
 
 // WaitReady returns when the state is settled, or ctx has ended.
@@ -140,13 +140,13 @@ func (s *Service) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-s.call:
-		case <-time.After(tick.UntilTick(time.Now(), interval)):
+		case <-time.After(timeutil.UntilTick(time.Now(), interval)):
 		}
 	}
 }
 
 func (s *Service) round(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, agree.CallTimeout)
+	ctx, cancel := context.WithTimeout(ctx, expiry.CallTimeout)
 	defer cancel()
 	s.mu.Lock()
 	peers := s.track().Peers
@@ -154,11 +154,11 @@ func (s *Service) round(ctx context.Context) {
 	var calls sync.WaitGroup
 	for id := range peers {
 		calls.Go(func() {
-			var q agree.Message
-			var sent agree.ClockReading
-			s.update(func(now agree.ClockReading) { q, sent = s.state.RequestFor(id, now), now })
+			var q expiry.Message
+			var sent expiry.ClockReading
+			s.update(func(now expiry.ClockReading) { q, sent = s.state.RequestFor(id, now), now })
 			if a, err := wire.ExchangeExpiry.Call(ctx, s.o.Link, id, encode(q)); err == nil {
-				s.update(func(now agree.ClockReading) { s.state.HandleResponse(id, decode(a), sent, now) })
+				s.update(func(now expiry.ClockReading) { s.state.HandleResponse(id, decode(a), sent, now) })
 			}
 		})
 	}
@@ -185,18 +185,18 @@ func (s *Service) endRound() {
 }
 
 // track brings the state up to date with the cluster, and returns the cluster. The caller holds mu.
-func (s *Service) track() agree.Cluster {
+func (s *Service) track() expiry.Cluster {
 	s.brokers = s.o.Image().Brokers() // read first, so that a concurrent change is tracked again
 	c := s.o.Cluster()
 	s.state.UpdateMembers(c)
-	tick.Wake(s.publish)
+	timeutil.Wake(s.publish)
 	return c
 }
 
 // update calls f under the lock. It runs for every message, so it avoids work that grows with the
 // cluster: once the state is settled, it tracks the cluster only if a broker's registration has
 // changed. Other changes, such as the loss of the controller, are tracked twice in each round.
-func (s *Service) update(f func(agree.ClockReading)) {
+func (s *Service) update(f func(expiry.ClockReading)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.state.Ready() || !slices.Equal(s.brokers, s.o.Image().Brokers()) {
@@ -205,7 +205,7 @@ func (s *Service) update(f func(agree.ClockReading)) {
 	hash, settled := s.state.Hash(), s.state.Ready()
 	f(s.read())
 	if s.state.Hash() != hash || s.state.Ready() != settled {
-		tick.Wake(s.publish)
+		timeutil.Wake(s.publish)
 	}
 }
 
@@ -232,7 +232,7 @@ func (s *Service) runPublishing(ctx context.Context, save chan struct{}) {
 		if !d.Incomplete {
 			markReady()
 		}
-		tick.Wake(save)
+		timeutil.Wake(save)
 	}
 }
 
@@ -242,7 +242,7 @@ func (s *Service) PeerAPI() protocol.API {
 }
 
 func (s *Service) respond(q *wire.PbAgree) *wire.PbAgree {
-	var a agree.Message
-	s.update(func(now agree.ClockReading) { a = s.state.HandleRequest(decode(q), now) })
+	var a expiry.Message
+	s.update(func(now expiry.ClockReading) { a = s.state.HandleRequest(decode(q), now) })
 	return encode(a)
 }

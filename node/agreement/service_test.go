@@ -1,4 +1,4 @@
-package agreement
+package expiryservice
 
 import (
 	"context"
@@ -52,19 +52,19 @@ func (c *cluster) start(id metadata.BrokerID, static map[string]string) {
 	c.services[id] = Open(Options{
 		Self: self, Static: static, FS: vfs.NewMem(1), Wall: now, Uptime: now, Link: c,
 		Image:   func() *metadata.Image { return c.image },
-		Cluster: func() agree.Cluster { return c.seenBy(id) },
+		Cluster: func() expiry.Cluster { return c.seenBy(id) },
 		Changed: func() {}, Reported: func() {}, Logger: slog.New(slog.DiscardHandler),
 	})
 }
 
-func (c *cluster) seenBy(self metadata.BrokerID) agree.Cluster {
+func (c *cluster) seenBy(self metadata.BrokerID) expiry.Cluster {
 	c.lookups.Add(1)
-	peers := map[metadata.BrokerID]agree.Peer{}
+	peers := map[metadata.BrokerID]expiry.Peer{}
 	for _, b := range c.image.Brokers() {
-		peers[b.ID] = agree.Peer{Incarnation: b.Incarnation, Voter: true}
+		peers[b.ID] = expiry.Peer{Incarnation: b.Incarnation, Voter: true}
 	}
 	delete(peers, self)
-	return agree.Cluster{Peers: peers, IsVoter: true, HasController: true}
+	return expiry.Cluster{Peers: peers, IsVoter: true, HasController: true}
 }
 
 // Call implements wire.Caller.

@@ -1,4 +1,4 @@
-package agreement
+package expiryservice
 
 import (
 	"context"
@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// fileName holds the broker's last agree.Message.
+	// fileName holds the broker's last expiry.Message.
 	fileName = "agreement.json"
 	// saveInterval is how often the file is written if only the time has changed.
 	saveInterval = time.Minute
@@ -21,8 +21,8 @@ const (
 
 // load returns what the last run has stored. A run of Kafka or of an earlier release has stored
 // nothing, but its checkpoints show about when it ended.
-func (s *Service) load() agree.Message {
-	var stored, guessed agree.Message
+func (s *Service) load() expiry.Message {
+	var stored, guessed expiry.Message
 	b, found, err := vfs.ReadFile(s.o.FS, filepath.Join(s.o.Dir, fileName))
 	if found && err == nil {
 		err = json.Unmarshal(b, &stored)
@@ -31,7 +31,7 @@ func (s *Service) load() agree.Message {
 	case err != nil:
 		s.o.Logger.Warn("cannot read the time at which this broker last ran; assuming a long downtime, which "+
 			"briefly delays the deletion of expired data", "file", fileName, "err", err)
-		return agree.Message{Steady: time.Unix(0, 0), Ran: time.Unix(0, 0)}
+		return expiry.Message{Steady: time.Unix(0, 0), Ran: time.Unix(0, 0)}
 	case found:
 		return stored
 	}
@@ -45,7 +45,7 @@ func (s *Service) load() agree.Message {
 
 // runSaves writes the file when wake finds it outdated, and once more when ctx ends.
 func (s *Service) runSaves(ctx context.Context, wake <-chan struct{}) {
-	var saved agree.Message
+	var saved expiry.Message
 	for ended := false; !ended; {
 		select {
 		case <-ctx.Done():
@@ -67,6 +67,6 @@ func (s *Service) runSaves(ctx context.Context, wake <-chan struct{}) {
 			saved = m
 		}
 		// A full disk has its own finding, and an older file only makes the next start more careful.
-		s.o.Failures.Report(failing.Task{Kind: failing.Checkpoints, Name: fileName}, files.IgnoreDiskFull(err))
+		s.o.Failures.Report(taskhealth.Task{Kind: taskhealth.Checkpoints, Name: fileName}, files.IgnoreDiskFull(err))
 	}
 }

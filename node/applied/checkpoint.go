@@ -1,10 +1,10 @@
-// Package applied keeps a note of the last metadata entry that a broker has applied, in its data
+// Package appliedindex keeps a note of the last metadata entry that a broker has applied, in its data
 // directory and in each log directory. Raft does not store that, and only such a note proves later
 // that the metadata has gone back. Each directory has its own, because each may be a volume that is
 // restored to another moment.
 //
 // A note may trail, or be lost: what it says stays true. So nothing waits for its writes.
-package applied
+package appliedindex
 
 import (
 	"context"
@@ -126,7 +126,7 @@ func (k Writer) Run(ctx context.Context) error {
 		k.writeLoop(ctx)
 	}()
 	<-ctx.Done()
-	tick.Sleep(done, stopTimeout)
+	timeutil.Sleep(done, stopTimeout)
 	return nil
 }
 
@@ -154,7 +154,7 @@ func (k Writer) writeLoop(ctx context.Context) {
 			if syncDue == nil {
 				syncDue = time.After(syncInterval)
 			}
-			tick.Sleep(ctx.Done(), writeInterval)
+			timeutil.Sleep(ctx.Done(), writeInterval)
 		case <-syncDue:
 			write(true)
 			syncDue = nil

@@ -1,4 +1,4 @@
-package applied
+package appliedindex
 
 import (
 	"context"

@@ -27,39 +27,39 @@ const (
 // based on this plan: kctl and automatic balancing make their own.
 type planCache struct {
 	mu      sync.Mutex // held while planning, so that concurrent requests share one plan
-	summary *planner.Summary
+	summary *placement.Summary
 	inputs  planInputs
 	at      time.Time
 }
 
 // plan summarizes the plan for a request in which no broker leaves. The result is shared.
-func (a *planCache) plan(r planner.Request, now time.Time) *planner.Summary {
+func (a *planCache) plan(r placement.Request, now time.Time) *placement.Summary {
 	inputs := inputsOf(r)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if len(r.Partitions) < minCachedPartitions || now.Sub(a.at) > maxPlanAge || !a.inputs.similarTo(inputs) {
-		plan, _ := planner.NewPlan(r) // no broker leaves, so everything fits
+		plan, _ := placement.NewPlan(r) // no broker leaves, so everything fits
 		a.summary, a.inputs, a.at = new(plan.Summary), inputs, now
 	}
 	return a.summary
 }
 
-// planInputs condenses a planner.Request.
+// planInputs condenses a placement.Request.
 type planInputs struct {
-	brokers   []planner.Broker
+	brokers   []placement.Broker
 	placement uint64          // a hash of the replica lists, and of which sizes are unknown
 	bytes     map[int32]int64 // the size of each broker's replicas
 }
 
 var placementSeed = maphash.MakeSeed()
 
-func inputsOf(r planner.Request) planInputs {
+func inputsOf(r placement.Request) planInputs {
 	in := planInputs{brokers: r.Brokers, bytes: map[int32]int64{}}
 	var h maphash.Hash
 	h.SetSeed(placementSeed)
 	for _, p := range r.Partitions {
 		maphash.WriteComparable(&h, p.Topic)
-		maphash.WriteComparable(&h, p.Bytes == planner.UnknownSize)
+		maphash.WriteComparable(&h, p.Bytes == placement.UnknownSize)
 		for _, id := range p.Replicas {
 			maphash.WriteComparable(&h, id)
 			in.bytes[id] += max(0, p.Bytes)
@@ -74,7 +74,7 @@ func (in planInputs) similarTo(other planInputs) bool {
 	near := func(a, b, scale int64) bool { return max(a-b, b-a) <= scale/tolerance }
 	return in.placement == other.placement &&
 		maps.EqualFunc(in.bytes, other.bytes, func(a, b int64) bool { return near(a, b, a) }) &&
-		slices.EqualFunc(in.brokers, other.brokers, func(a, b planner.Broker) bool {
+		slices.EqualFunc(in.brokers, other.brokers, func(a, b placement.Broker) bool {
 			if !near(a.Used, b.Used, a.Capacity) || !near(a.Capacity, b.Capacity, a.Capacity) {
 				return false
 			}

@@ -41,10 +41,10 @@ func (l *Log) Run(ctx context.Context) error {
 	var syncDue <-chan time.Time
 	l.expire()
 	for err := l.write(); ctx.Err() == nil; {
-		l.o.Failures.Report(failing.Task{Kind: failing.History, Name: l.path()}, err)
+		l.o.Failures.Report(taskhealth.Task{Kind: taskhealth.History, Name: l.path()}, err)
 		if err != nil {
-			tick.Sleep(ctx.Done(), retryInterval)
-			tick.Wake(l.wake)
+			timeutil.Sleep(ctx.Done(), retryInterval)
+			timeutil.Wake(l.wake)
 		}
 		if syncDue == nil && l.file.open != nil {
 			syncDue = time.After(syncDelay)

@@ -19,7 +19,7 @@ type line struct {
 
 // entry is a stored event. It never changes.
 type entry struct {
-	Event private.Event `json:"event,omitzero"`
+	Event kctlmsg.Event `json:"event,omitzero"`
 	size  int           // of its line
 }
 
@@ -31,12 +31,12 @@ type state struct {
 }
 
 // gaps lists what is lacking after since.
-func (s state) gaps(broker int32, since time.Time) (gaps []private.EventGap) {
-	for reason, until := range map[private.GapReason]time.Time{
-		private.GapBeginsLater: s.Begins, private.GapSizeLimit: s.EvictedUntil, private.GapCorrupt: s.CorruptUntil,
+func (s state) gaps(broker int32, since time.Time) (gaps []kctlmsg.EventGap) {
+	for reason, until := range map[kctlmsg.GapReason]time.Time{
+		kctlmsg.GapBeginsLater: s.Begins, kctlmsg.GapSizeLimit: s.EvictedUntil, kctlmsg.GapCorrupt: s.CorruptUntil,
 	} {
 		if !until.IsZero() && !until.Before(since) {
-			gaps = append(gaps, private.EventGap{Broker: broker, Reason: reason, Until: until})
+			gaps = append(gaps, kctlmsg.EventGap{Broker: broker, Reason: reason, Until: until})
 		}
 	}
 	return gaps

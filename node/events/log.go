@@ -35,7 +35,7 @@ type Options struct {
 	Broker   int32
 	Wall     func() time.Time
 	Cutoff   func(term time.Duration) time.Time // the time since which the cluster has run for term
-	Failures *failing.Tracker
+	Failures *taskhealth.Tracker
 	// NoFindings says that the broker does not examine the cluster, even as its controller.
 	NoFindings bool
 }
@@ -65,7 +65,7 @@ func Open(o Options) *Log {
 }
 
 // Append adds an event. It sets the Broker, fills an empty ID and Time, and cuts long texts.
-func (l *Log) Append(e private.Event) {
+func (l *Log) Append(e kctlmsg.Event) {
 	if e.ID == "" {
 		e.ID = strings.ToLower(rand.Text()[:16])
 	}
@@ -77,7 +77,7 @@ func (l *Log) Append(e private.Event) {
 		*s = truncate(*s, maxName)
 	}
 	if truncate(e.Topic, maxText) != e.Topic || truncate(e.Group, maxText) != e.Group {
-		e.Names = []private.EventResource{{Type: int8(acl.Group)}} // ACLs cannot be matched with an altered name
+		e.Names = []kctlmsg.EventResource{{Type: int8(acl.Group)}} // ACLs cannot be matched with an altered name
 	}
 	for _, s := range []*string{&e.Subject, &e.Text, &e.Fix, &e.Topic, &e.Group, &e.Mirror} {
 		*s = truncate(*s, maxText)
@@ -87,7 +87,7 @@ func (l *Log) Append(e private.Event) {
 	en := &entry{Event: e}
 	en.size = len(appendLine(nil, line{entry: *en}))
 	l.add(en)
-	tick.Wake(l.wake)
+	timeutil.Wake(l.wake)
 }
 
 // IsMissingRun reports whether the log has starts or stops of the broker, but none of the run with
@@ -99,13 +99,13 @@ func (l *Log) IsMissingRun(id string) (missing bool) {
 		if strings.HasPrefix(e.Event.ID, id) {
 			return false
 		}
-		missing = missing || e.Event.Kind == private.EventBroker
+		missing = missing || e.Event.Kind == kctlmsg.EventBroker
 	}
 	return missing
 }
 
 // Recent returns this broker's events with a name since a time, in the order in which they were added.
-func (l *Log) Recent(name string, since time.Time) (found []private.Event) {
+func (l *Log) Recent(name string, since time.Time) (found []kctlmsg.Event) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, e := range l.mu.entries {
@@ -137,16 +137,16 @@ func truncate(s string, limit int) string {
 }
 
 // page returns this broker's answer to a query.
-func (l *Log) page(q private.EventQuery) (page private.Events) {
+func (l *Log) page(q kctlmsg.EventQuery) (page kctlmsg.Events) {
 	l.mu.Lock()
 	entries, state, loaded := slices.Clone(l.mu.entries), l.mu.state, l.mu.loaded
 	l.mu.Unlock()
 	page.Gaps = state.gaps(l.o.Broker, q.Since)
 	if l.o.NoFindings {
-		page.Gaps = append(page.Gaps, private.EventGap{Broker: l.o.Broker, Reason: private.GapNoFindings})
+		page.Gaps = append(page.Gaps, kctlmsg.EventGap{Broker: l.o.Broker, Reason: kctlmsg.GapNoFindings})
 	}
 	if !loaded {
-		page.Gaps = append(page.Gaps, private.EventGap{Broker: l.o.Broker, Reason: private.GapUnreadable})
+		page.Gaps = append(page.Gaps, kctlmsg.EventGap{Broker: l.o.Broker, Reason: kctlmsg.GapUnreadable})
 	}
 	entries = slices.DeleteFunc(entries, func(e *entry) bool {
 		return e.Event.Time.Before(q.Since) || q.Before != nil && e.Event.Cursor().Compare(*q.Before) >= 0
@@ -162,6 +162,6 @@ func (l *Log) page(q private.EventQuery) (page private.Events) {
 }
 
 // FromFinding returns the event of a finding's beginning or end.
-func FromFinding(kind private.EventKind, id string, at time.Time, f health.Finding) private.Event {
-	return f.ToEvent(private.Event{ID: id, Kind: kind, Time: at})
+func FromFinding(kind kctlmsg.EventKind, id string, at time.Time, f health.Finding) kctlmsg.Event {
+	return f.ToEvent(kctlmsg.Event{ID: id, Kind: kind, Time: at})
 }

@@ -43,7 +43,7 @@ func (r *logFixture) restart() {
 	shift := r.shift
 	log := Open(Options{
 		Cutoff: func(term time.Duration) time.Time { return time.Now().Add(-term) },
-		FS:     r.disk, Dir: "/", Broker: 1, Failures: failing.NewTracker(),
+		FS:     r.disk, Dir: "/", Broker: 1, Failures: taskhealth.NewTracker(),
 		Wall: func() time.Time { return time.Now().Add(shift) },
 	})
 	ctx, cancel := context.WithCancel(r.Context())
@@ -54,7 +54,7 @@ func (r *logFixture) restart() {
 
 func (r *logFixture) add(texts ...string) {
 	for _, text := range texts {
-		r.log.Append(private.Event{Kind: private.EventChange, Text: text})
+		r.log.Append(kctlmsg.Event{Kind: kctlmsg.EventChange, Text: text})
 		time.Sleep(time.Millisecond)
 	}
 	synctest.Wait()
@@ -77,16 +77,16 @@ func (r *logFixture) setFile(b []byte) {
 }
 
 // expect checks what a start would find after a kill, and the gaps besides that of the beginning.
-func (r *logFixture) expect(texts string, gaps ...private.GapReason) {
+func (r *logFixture) expect(texts string, gaps ...kctlmsg.GapReason) {
 	r.Helper()
 	synctest.Wait()
-	page := Open(Options{FS: r.mem, Dir: "/", Wall: time.Now}).page(private.EventQuery{})
+	page := Open(Options{FS: r.mem, Dir: "/", Wall: time.Now}).page(kctlmsg.EventQuery{})
 	if got := textsOf(page); got != texts || !slices.Equal(reasonsOf(page), gaps) {
 		r.Fatalf("the file has %q with gaps %v, want %q with %v", got, page.Gaps, texts, gaps)
 	}
 }
 
-func textsOf(page private.Events) string {
+func textsOf(page kctlmsg.Events) string {
 	var texts []string
 	for _, e := range slices.Backward(page.Events) {
 		texts = append(texts, e.Text)
@@ -94,9 +94,9 @@ func textsOf(page private.Events) string {
 	return strings.Join(texts, " ")
 }
 
-func reasonsOf(page private.Events) (reasons []private.GapReason) {
+func reasonsOf(page kctlmsg.Events) (reasons []kctlmsg.GapReason) {
 	for _, g := range page.Gaps {
-		if g.Reason != private.GapBeginsLater {
+		if g.Reason != kctlmsg.GapBeginsLater {
 			reasons = append(reasons, g.Reason)
 		}
 	}
@@ -126,7 +126,7 @@ func TestTornTailIsDroppedAndCorruptionIsReported(t *testing.T) {
 		}
 		r.setFile(bytes.Replace(whole, []byte("second"), []byte("sekond"), 1))
 		r.add("next")
-		r.expect("first third next", private.GapCorrupt)
+		r.expect("first third next", kctlmsg.GapCorrupt)
 	})
 }
 
@@ -142,7 +142,7 @@ func TestFailingDiskIsReportedAndLosesNothing(t *testing.T) {
 				r.add("b", "c")
 				time.Sleep(time.Minute)
 				failures := r.log.o.Failures.Failures
-				if got := textsOf(r.log.page(private.EventQuery{})); got != "a b c" || len(failures()) != 1 {
+				if got := textsOf(r.log.page(kctlmsg.EventQuery{})); got != "a b c" || len(failures()) != 1 {
 					r.Fatalf("readers get %q, and the failures are %v", got, failures())
 				}
 				r.disk.SetHook(nil)
@@ -169,7 +169,7 @@ func TestUnreadableFileIsNotOverwritten(t *testing.T) {
 		})
 		r.restart()
 		r.add("b")
-		if page := r.log.page(private.EventQuery{}); !slices.Contains(reasonsOf(page), private.GapUnreadable) {
+		if page := r.log.page(kctlmsg.EventQuery{}); !slices.Contains(reasonsOf(page), kctlmsg.GapUnreadable) {
 			r.Fatal(page)
 		}
 		r.disk.SetHook(nil)
@@ -202,7 +202,7 @@ func TestWrongClockDoesNotExpireEvents(t *testing.T) {
 		time.Sleep(11 * day)
 		r.expect("young")
 		for age, gaps := range map[time.Duration]int{30 * day: 0, 40 * day: 1} {
-			if page := r.log.page(private.EventQuery{Since: time.Now().Add(-age)}); len(page.Gaps) != gaps {
+			if page := r.log.page(kctlmsg.EventQuery{Since: time.Now().Add(-age)}); len(page.Gaps) != gaps {
 				r.Errorf("the last %v have the gaps %v", age, page.Gaps)
 			}
 		}
@@ -210,22 +210,22 @@ func TestWrongClockDoesNotExpireEvents(t *testing.T) {
 }
 
 func TestEventFloodEvictsOnlyEventsOfSameSource(t *testing.T) {
-	change := func(user, name, subject string) private.Event {
-		return private.Event{Kind: private.EventChange, User: user, Name: name, Subject: subject}
+	change := func(user, name, subject string) kctlmsg.Event {
+		return kctlmsg.Event{Kind: kctlmsg.EventChange, User: user, Name: name, Subject: subject}
 	}
-	finding := func(name, subject string) private.Event {
-		return private.Event{Kind: private.EventFindingBegan, Name: name, Subject: subject}
+	finding := func(name, subject string) kctlmsg.Event {
+		return kctlmsg.Event{Kind: kctlmsg.EventFindingBegan, Name: name, Subject: subject}
 	}
-	for name, flood := range map[string]func(n string) private.Event{
-		"one user":      func(n string) private.Event { return change("bob", "topic-deleted", n) },
-		"the same user": func(n string) private.Event { return change("ann", "topic-created", n) },
-		"many users":    func(n string) private.Event { return change(n, "topic-created", n) },
-		"flapping":      func(string) private.Event { return finding("group-stuck", "h") },
-		"many findings": func(n string) private.Event { return finding("under-replicated", n) },
+	for name, flood := range map[string]func(n string) kctlmsg.Event{
+		"one user":      func(n string) kctlmsg.Event { return change("bob", "topic-deleted", n) },
+		"the same user": func(n string) kctlmsg.Event { return change("ann", "topic-created", n) },
+		"many users":    func(n string) kctlmsg.Event { return change(n, "topic-created", n) },
+		"flapping":      func(string) kctlmsg.Event { return finding("group-stuck", "h") },
+		"many findings": func(n string) kctlmsg.Event { return finding("under-replicated", n) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			withLog(t, func(r *logFixture) {
-				for _, e := range []private.Event{change("ann", "topic-deleted", "t"), finding("group-stuck", "g")} {
+				for _, e := range []kctlmsg.Event{change("ann", "topic-deleted", "t"), finding("group-stuck", "g")} {
 					e.Text = "rare"
 					r.log.Append(e)
 				}
@@ -236,10 +236,10 @@ func TestEventFloodEvictsOnlyEventsOfSameSource(t *testing.T) {
 					r.log.Append(e)
 				}
 				r.restart()
-				b, gaps := r.file(), reasonsOf(r.log.page(private.EventQuery{}))
+				b, gaps := r.file(), reasonsOf(r.log.page(kctlmsg.EventQuery{}))
 				rare, newest := bytes.Count(b, []byte(`"rare"`)), bytes.Contains(b, fmt.Append(nil, "number ", n))
 				if len(b) > maxBytes+200 || len(b) < maxBytes/2 || rare != 2 || !newest ||
-					!slices.Contains(gaps, private.GapSizeLimit) {
+					!slices.Contains(gaps, kctlmsg.GapSizeLimit) {
 					r.Errorf("%d bytes, %d rare events, the newest: %t, gaps %v", len(b), rare, newest, gaps)
 				}
 			})
@@ -250,7 +250,7 @@ func TestEventFloodEvictsOnlyEventsOfSameSource(t *testing.T) {
 // Whatever precedes a line in the file, that line is read.
 func FuzzDecode(f *testing.F) {
 	now := time.Unix(1e9, 0).UTC()
-	last := appendLine(nil, line{Event: private.Event{ID: "last", Time: now}})
+	last := appendLine(nil, line{Event: kctlmsg.Event{ID: "last", Time: now}})
 	f.Add(appendLine(last, line{State: &state{Begins: now}}), []byte(`{"event":{"id":"x"}}`))
 	f.Add([]byte("\x00\x00\n \n"), []byte("null"))
 	f.Fuzz(func(t *testing.T, raw, body []byte) {

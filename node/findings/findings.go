@@ -137,7 +137,7 @@ func (e *Checker) state() (r Result, due bool, refreshed <-chan struct{}) {
 // Result if there is none, or only one that is too old.
 func (e *Checker) Last() Result {
 	r, _, _ := e.state()
-	tick.Wake(e.wake)
+	timeutil.Wake(e.wake)
 	return r
 }
 
@@ -145,7 +145,7 @@ func (e *Checker) Last() Result {
 // that until ctx ends.
 func (e *Checker) Await(ctx context.Context) Result {
 	if _, due, refreshed := e.state(); due {
-		tick.Wake(e.wake)
+		timeutil.Wake(e.wake)
 		select {
 		case <-refreshed:
 		case <-ctx.Done():

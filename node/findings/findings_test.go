@@ -82,7 +82,7 @@ func TestTimerChecksOnlyWhileActiveAndBacksOffByCost(t *testing.T) {
 		e := New(Options{
 			Interval: 10 * time.Second, TimerActive: onDuty.Load, Observe: func(Result) { observed.Add(1) },
 			Check: func(ctx context.Context) Result {
-				tick.Sleep(ctx.Done(), time.Duration(takes.Load()))
+				timeutil.Sleep(ctx.Done(), time.Duration(takes.Load()))
 				return Result{}
 			},
 		})

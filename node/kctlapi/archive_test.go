@@ -10,14 +10,14 @@ import (
 )
 
 func TestArchiveStatusRedactsNamesButKeepsFailures(t *testing.T) {
-	kept := &private.RestoreStatus{Topic: "salaries", Errors: []private.Note{{Topic: "salaries", Text: "salaries-0"}}}
+	kept := &kctlmsg.RestoreStatus{Topic: "salaries", Errors: []kctlmsg.Note{{Topic: "salaries", Text: "salaries-0"}}}
 	kept.Notes = kept.Errors
-	a := private.ArchiveStatus{
-		Topics: []private.ArchivedTopic{{Name: "public"}, {
+	a := kctlmsg.ArchiveStatus{
+		Topics: []kctlmsg.ArchivedTopic{{Name: "public"}, {
 			Name: "salaries", Error: "salaries-0",
-			Partitions: []private.ArchivedPartition{{Error: "salaries-0"}},
+			Partitions: []kctlmsg.ArchivedPartition{{Error: "salaries-0"}},
 		}},
-		Backups: &private.BackupStatus{Failed: kept.Errors, Lost: []private.ArchiveLoss{{Note: kept.Errors[0]}}},
+		Backups: &kctlmsg.BackupStatus{Failed: kept.Errors, Lost: []kctlmsg.ArchiveLoss{{Note: kept.Errors[0]}}},
 		Restore: kept,
 	}
 	hideArchive(&a, denyListCaller{"salaries": acl.Describe})

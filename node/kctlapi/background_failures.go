@@ -12,16 +12,16 @@ import (
 // failingParts lists every kind of background work that is failing, regardless of the caller's
 // permissions. It adds details only for the work for which visible returns true. Without who,
 // they name no other topics than that of the work.
-func failingParts(failures *failing.Tracker, visible func(failing.Task) bool, who caller) (out []private.FailingTask) {
+func failingParts(failures *taskhealth.Tracker, visible func(taskhealth.Task) bool, who caller) (out []kctlmsg.FailingTask) {
 	for _, s := range failures.Summaries() {
-		p := private.FailingTask{Part: string(s.Kind), Count: s.Count, ForMs: s.For.Milliseconds()}
+		p := kctlmsg.FailingTask{Part: string(s.Kind), Count: s.Count, ForMs: s.For.Milliseconds()}
 		if visible(s.Task) {
 			p.Subject, p.Reason = s.Subject(), s.Err.Error()
-			p.Names = &private.FailureResources{Group: s.Group, Settings: s.Topic == ""}
+			p.Names = &kctlmsg.FailureResources{Group: s.Group, Settings: s.Topic == ""}
 			if s.Topic != "" && !isVisibleToAll(s.Task) {
 				p.Names.Topics = []string{s.Topic}
 			}
-			if e, ok := errors.AsType[failing.TopicDetailError](s.Err); ok && who != nil {
+			if e, ok := errors.AsType[taskhealth.TopicDetailError](s.Err); ok && who != nil {
 				p.Reason = e.TextFor(func(topic string) bool {
 					sees := who.Sees(acl.Topic, topic)
 					if sees {
@@ -38,17 +38,17 @@ func failingParts(failures *failing.Tracker, visible func(failing.Task) bool, wh
 
 // isVisibleToAll reports whether any user may see a failure's details, because they can name
 // nothing that ACLs hide.
-func isVisibleToAll(w failing.Task) bool { return metadata.IsInternal(w.Topic) && w.Group == "" }
+func isVisibleToAll(w taskhealth.Task) bool { return metadata.IsInternal(w.Topic) && w.Group == "" }
 
 // maySeeFailure reports whether the caller may see the details of a failure. It requires
 // DescribeConfigs where an error may quote a setting, such as a path or a URL.
-func maySeeFailure(who caller, w failing.Task) bool {
+func maySeeFailure(who caller, w taskhealth.Task) bool {
 	switch {
 	case isVisibleToAll(w):
 		return true
 	case w.Group != "" && !who.Sees(acl.Group, w.Group):
 		return false
-	case w.Kind == failing.TxnIDs && !who.Sees(acl.TransactionalID, w.Name):
+	case w.Kind == taskhealth.TxnIDs && !who.Sees(acl.TransactionalID, w.Name):
 		return false
 	case w.Topic != "":
 		return who.Sees(acl.Topic, w.Topic)

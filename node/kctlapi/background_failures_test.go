@@ -12,24 +12,24 @@ import (
 )
 
 func TestBackgroundFailureDetailsRequirePermission(t *testing.T) {
-	failures := failing.NewTracker()
-	for cause, w := range map[string]failing.Task{
-		"anybody's":      {Kind: failing.GroupCoordinator, Topic: metadata.OffsetsTopic},
-		"visible":        {Kind: failing.Retention, Topic: "public"},
-		"secret topic":   {Kind: failing.Compaction, Topic: "salaries"},
-		"secret group":   {Kind: failing.DeadLetters, Topic: "public", Group: "salaries"},
-		"secret setting": {Kind: failing.KeyReload, Name: "salaries"},
+	failures := taskhealth.NewTracker()
+	for cause, w := range map[string]taskhealth.Task{
+		"anybody's":      {Kind: taskhealth.GroupCoordinator, Topic: metadata.OffsetsTopic},
+		"visible":        {Kind: taskhealth.Retention, Topic: "public"},
+		"secret topic":   {Kind: taskhealth.Compaction, Topic: "salaries"},
+		"secret group":   {Kind: taskhealth.DeadLetters, Topic: "public", Group: "salaries"},
+		"secret setting": {Kind: taskhealth.KeyReload, Name: "salaries"},
 	} {
 		failures.Report(w, errors.New(cause))
 	}
 	who := denyListCaller{"salaries": acl.All, acl.ClusterName: acl.DescribeConfigs}
 	for _, c := range []struct {
-		sees  func(failing.Task) bool
+		sees  func(taskhealth.Task) bool
 		shown int
 	}{
 		{isVisibleToAll, 1},
-		{func(w failing.Task) bool { return maySeeFailure(who, w) }, 2},
-		{func(w failing.Task) bool { return maySeeFailure(denyListCaller{}, w) }, 5},
+		{func(w taskhealth.Task) bool { return maySeeFailure(who, w) }, 2},
+		{func(w taskhealth.Task) bool { return maySeeFailure(denyListCaller{}, w) }, 5},
 	} {
 		parts, shown := failingParts(failures, c.sees, nil), 0
 		for _, p := range parts {

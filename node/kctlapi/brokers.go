@@ -22,7 +22,7 @@ func (h *Handlers) countReplicas(id metadata.BrokerID) (leaders, replicas int) {
 	return 0, 0
 }
 
-func (h *Handlers) drainBroker(ctx context.Context, q private.DrainRequest) (a private.ChangeResponse) {
+func (h *Handlers) drainBroker(ctx context.Context, q kctlmsg.DrainRequest) (a kctlmsg.ChangeResponse) {
 	id := metadata.BrokerID(q.Broker)
 	_, known := h.o.Quorum.Image().Broker(id)
 	switch {
@@ -39,11 +39,11 @@ func (h *Handlers) drainBroker(ctx context.Context, q private.DrainRequest) (a p
 	return a
 }
 
-func (h *Handlers) removeBroker(ctx context.Context, q private.RemoveRequest) (a private.ChangeResponse) {
+func (h *Handlers) removeBroker(ctx context.Context, q kctlmsg.RemoveRequest) (a kctlmsg.ChangeResponse) {
 	id := metadata.BrokerID(q.Broker)
 	if q.Since != nil {
 		if cancelled, err := h.o.Cluster.DecommissionCancelled(ctx, id, *q.Since); err != nil || cancelled {
-			return private.ChangeResponse{Cancelled: cancelled, Failure: broker.KctlFailure(err)}
+			return kctlmsg.ChangeResponse{Cancelled: cancelled, Failure: broker.KctlFailure(err)}
 		}
 	}
 	_, known := h.o.Quorum.Image().Broker(id)
@@ -72,7 +72,7 @@ func (h *Handlers) removeBroker(ctx context.Context, q private.RemoveRequest) (a
 }
 
 // transferRaft makes another voter the controller. The request must go to the controller.
-func (h *Handlers) transferRaft(ctx context.Context, _ private.Empty) (a private.ChangeResponse) {
+func (h *Handlers) transferRaft(ctx context.Context, _ kctlmsg.Empty) (a kctlmsg.ChangeResponse) {
 	a.Failure = broker.KctlFailure(quorum.TransferLeadershipWithRetry(ctx, h.o.Quorum))
 	return a
 }

@@ -27,13 +27,13 @@ const (
 )
 
 // describeCluster returns this broker's view of the cluster, even without a controller.
-func (h *Handlers) describeCluster(ctx context.Context, call *protocol.Call, _ private.Empty) private.Cluster {
+func (h *Handlers) describeCluster(ctx context.Context, call *protocol.Call, _ kctlmsg.Empty) kctlmsg.Cluster {
 	im, stats := h.o.Quorum.Image(), h.o.Quorum.Stats()
 	leader, known := h.o.Quorum.Leader()
 	if !known {
 		leader = metadata.NoBroker
 	}
-	c := private.Cluster{
+	c := kctlmsg.Cluster{
 		ClusterID: im.ClusterID().String(), Name: h.o.Name, RespondingBroker: int32(h.o.ID), Controller: int32(leader), Term: stats.Term,
 		Commit: stats.CommitIndex, Applied: im.Index(), ContactMs: stats.LastContact.Milliseconds(),
 	}
@@ -53,10 +53,10 @@ func (h *Handlers) describeCluster(ctx context.Context, call *protocol.Call, _ p
 }
 
 // servers lists the quorum's servers. Their progress comes from the leader and is unknown without one.
-func (h *Handlers) servers(ctx context.Context, leader metadata.BrokerID) []private.RaftServer {
+func (h *Handlers) servers(ctx context.Context, leader metadata.BrokerID) []kctlmsg.RaftServer {
 	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()
-	var out []private.RaftServer
+	var out []kctlmsg.RaftServer
 	info, err := h.o.Cluster.DescribeQuorum(ctx)
 	if err != nil {
 		list, _ := h.o.Quorum.Servers()
@@ -75,8 +75,8 @@ func (h *Handlers) servers(ctx context.Context, leader metadata.BrokerID) []priv
 	return out
 }
 
-func (h *Handlers) describeServer(s quorum.Server, leader metadata.BrokerID, match int64, commit uint64, contact int64) private.RaftServer {
-	out := private.RaftServer{
+func (h *Handlers) describeServer(s quorum.Server, leader metadata.BrokerID, match int64, commit uint64, contact int64) kctlmsg.RaftServer {
+	out := kctlmsg.RaftServer{
 		ID: s.ID, Broker: int32(s.Broker), Voter: s.Suffrage == quorum.Voter, Leader: s.Broker == leader, Match: match, Lag: notKnownIndex, ContactMs: contact,
 	}
 	if match >= 0 {
@@ -88,8 +88,8 @@ func (h *Handlers) describeServer(s quorum.Server, leader metadata.BrokerID, mat
 	return out
 }
 
-func (h *Handlers) describeBroker(b *metadata.Broker, listener string, servers []private.RaftServer) private.Broker {
-	out := private.Broker{ID: int32(b.ID), Rack: b.Rack, State: "alive", Gossip: "not seen", ClusterAddr: b.ClusterAddr}
+func (h *Handlers) describeBroker(b *metadata.Broker, listener string, servers []kctlmsg.RaftServer) kctlmsg.Broker {
+	out := kctlmsg.Broker{ID: int32(b.ID), Rack: b.Rack, State: "alive", Gossip: "not seen", ClusterAddr: b.ClusterAddr}
 	for _, e := range b.Endpoints {
 		if out.Addr == "" || e.Name == listener { // prefer the caller's listener, as Metadata does
 			out.Addr = net.JoinHostPort(e.Host, strconv.Itoa(int(e.Port)))
@@ -148,7 +148,7 @@ func loadsOf(im *metadata.Image) map[metadata.BrokerID]brokerLoad {
 	return loads
 }
 
-func (h *Handlers) countPartitions(im *metadata.Image) private.PartitionCounts {
+func (h *Handlers) countPartitions(im *metadata.Image) kctlmsg.PartitionCounts {
 	var n metadata.PartitionCounts
 	for t := range im.Topics() {
 		need := 1 // parsing is slow, so it is done only for a partition that lacks a replica
@@ -161,14 +161,14 @@ func (h *Handlers) countPartitions(im *metadata.Image) private.PartitionCounts {
 			n.Add(&t.Partitions[i], need)
 		}
 	}
-	return private.PartitionCounts{
+	return kctlmsg.PartitionCounts{
 		Total: n.Partitions, Leaderless: n.Leaderless, UnderReplicated: n.UnderReplicated, UnderMinISR: n.UnderMinISR,
 		Reassigning: n.Moving,
 	}
 }
 
 // describeNode adds to DescribeNode what depends on the caller's listener and permissions.
-func (h *Handlers) describeNode(c *protocol.Call, _ private.Empty) {
+func (h *Handlers) describeNode(c *protocol.Call, _ kctlmsg.Empty) {
 	node := h.DescribeNode()
 	node.Refusals.Lasting = describeRejections(h.o.ErrorStats.Persistent(), h.o.Authorizer.Caller(c))
 	node.Refusals.Denied = describeDenials(h.o.Authorizer.Denials(), h.o.Authorizer.Caller(c))
@@ -178,13 +178,13 @@ func (h *Handlers) describeNode(c *protocol.Call, _ private.Empty) {
 	if bound := h.o.BoundAddr(c.Conn().Listener); bound != nil {
 		node.Bound = bound.String()
 	}
-	private.DescribeNode.Reply(c, node)
+	kctlmsg.DescribeNode.Reply(c, node)
 }
 
 // DescribeNode describes this broker.
-func (h *Handlers) DescribeNode() private.Node {
+func (h *Handlers) DescribeNode() kctlmsg.Node {
 	stats := h.o.Quorum.Stats()
-	out := private.Node{
+	out := kctlmsg.Node{
 		ID: int32(h.o.ID), Version: h.o.Version, UptimeMs: time.Since(h.o.Started).Milliseconds(), Raft: stats.State,
 		Applied: h.o.Quorum.Image().Index(), Snapshot: stats.LastIndex,
 		SupportedLevel: int32(metadata.SupportedLevel()), ClusterLevel: int32(h.o.Quorum.Image().Level()),
@@ -193,24 +193,24 @@ func (h *Handlers) DescribeNode() private.Node {
 	if err := h.o.Quorum.WriteProblem(); err != nil {
 		out.MetadataError = err.Error()
 	}
-	out.Background = &private.BackgroundStatus{Failing: failingParts(h.o.Failures, isVisibleToAll, nil)}
+	out.Background = &kctlmsg.BackgroundStatus{Failing: failingParts(h.o.Failures, isVisibleToAll, nil)}
 	if result, fresh := h.o.Cluster.Impairments(); fresh {
-		out.Impairments = readmodel.DescribeImpairments(result, h.o.Quorum.Image(), time.Now())
+		out.Impairments = clusterview.DescribeImpairments(result, h.o.Quorum.Image(), time.Now())
 	}
-	out.Refusals = &private.ClientErrors{}
+	out.Refusals = &kctlmsg.ClientErrors{}
 	out.Losses = len(h.o.Dirs.LossReports())
 	out.LapsedLeaders = h.o.Set.ExpiredLeaderships()
 	out.OfflineReplicas, _ = h.o.Set.Offline()
 	out.WaitingLeaders, out.Unrestored = countUnserved(h.o.ID, replica.PartitionsAwaitingArchive(h.o.Set), h.o.Quorum.Image())
 	out.HasMemoryLimit = new(h.o.Config.Process.MemoryLimit > 0 || memory.RuntimeLimit() > 0)
-	out.Notify = &private.NotifyConfig{Webhook: h.o.Config.Notify.URL != "", Heartbeat: h.o.Config.Notify.HeartbeatURL != ""}
+	out.Notify = &kctlmsg.NotifyConfig{Webhook: h.o.Config.Notify.URL != "", Heartbeat: h.o.Config.Notify.HeartbeatURL != ""}
 	out.Notify.NoMetrics = h.o.Config.HTTPAddr == ""
 	layers := h.o.Cluster.View().Layers()
 	accepted, _ := layers.BrokerValue(config.AcceptedFindings) // the option exists
 	out.Accepted, out.CrashesAgoMs = health.AcceptDigests(config.SplitList(accepted.Text)), h.o.RecentCrashes()
 	out.LogBytes = new(replica.LogBytes(h.o.Set))
 	for _, p := range h.o.Dirs.Problems() {
-		out.DirProblems = append(out.DirProblems, private.DirProblem{Path: p.Path, Kind: p.Kind, Reason: p.Err.Error()})
+		out.DirProblems = append(out.DirProblems, kctlmsg.DirProblem{Path: p.Path, Kind: p.Kind, Reason: p.Err.Error()})
 	}
 	if h.o.Member != nil {
 		out.Keys, out.Strangers, out.AloneOf = h.o.Member.Keys(), h.o.Member.ForeignBrokers(), h.o.Member.UnmetBootstrapExpect()
@@ -218,14 +218,14 @@ func (h *Handlers) DescribeNode() private.Node {
 		out.RefusedHandshakes = h.o.Member.Transport().TLSFailures()
 	}
 	for _, c := range h.o.Certs.Clients() {
-		out.ClientCertificates = append(out.ClientCertificates, private.ClientCertificate(c))
+		out.ClientCertificates = append(out.ClientCertificates, kctlmsg.ClientCertificate(c))
 	}
 	for _, c := range h.o.Certs.Status() {
-		out.Certificates = append(out.Certificates, private.Certificate(c))
+		out.Certificates = append(out.Certificates, kctlmsg.Certificate(c))
 	}
 	withLogs := sync.OnceValue(h.o.Dirs.Describe) // it visits every partition
 	for i, d := range h.o.Dirs.DescribeSpace() {
-		dir := private.LogDir{
+		dir := kctlmsg.LogDir{
 			Path: d.Path, Total: d.Total, Usable: d.Usable, StrayBytes: d.StrayBytes, Device: d.Device, Lacks: d.BytesToFree,
 			Reserve: d.Reserve,
 		}
@@ -247,7 +247,7 @@ func (h *Handlers) DescribeNode() private.Node {
 	return out
 }
 
-// countUnserved computes private.Node's WaitingLeaders and Unrestored. The parameter waiting lists
+// countUnserved computes kctlmsg.Node's WaitingLeaders and Unrestored. The parameter waiting lists
 // the partitions in which this broker waits for the archive.
 func countUnserved(self metadata.BrokerID, waiting []metadata.PartitionID, im *metadata.Image,
 ) (waitingLeaders, unrestored int) {

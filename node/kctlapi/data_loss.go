@@ -15,7 +15,7 @@ import (
 )
 
 // losses lists the losses that nobody has dismissed, with the strays that still have their records.
-func (h *Handlers) losses() (all []private.LostRecords) {
+func (h *Handlers) losses() (all []kctlmsg.LostRecords) {
 	losses := h.o.Dirs.LossReports()
 	if len(losses) == 0 {
 		return nil
@@ -26,12 +26,12 @@ func (h *Handlers) losses() (all []private.LostRecords) {
 		strays[filepath.Base(s.Path)] = s
 	}
 	for _, l := range losses {
-		all = append(all, private.LostRecords{
+		all = append(all, kctlmsg.LostRecords{
 			ID: l.ID, Topic: l.Topic, Partition: l.Partition, From: l.From, To: l.To, Certain: l.Certain,
 			Reason: l.Reason, AtMs: l.At.UnixMilli(), Path: strays[l.StrayName].Path, Bytes: strays[l.StrayName].Bytes,
 		})
 	}
-	slices.SortFunc(all, func(a, b private.LostRecords) int {
+	slices.SortFunc(all, func(a, b kctlmsg.LostRecords) int {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.From, b.From))
 	})
 	return all
@@ -43,7 +43,7 @@ func absolute(path string) string {
 	return cmp.Or(abs, path)
 }
 
-func (h *Handlers) dismissLosses(_ context.Context, q private.DismissLossesRequest) (a private.LossList) {
+func (h *Handlers) dismissLosses(_ context.Context, q kctlmsg.DismissLossesRequest) (a kctlmsg.LossList) {
 	if err := h.o.Dirs.DismissLosses(q.IDs); err != nil {
 		a.Failure = broker.KctlFailure(err)
 	}
@@ -52,14 +52,14 @@ func (h *Handlers) dismissLosses(_ context.Context, q private.DismissLossesReque
 }
 
 // fillOtherCopies says where else the damaged and the lost records may be.
-func (h *Handlers) fillOtherCopies(a *private.DescribeLogsResponse) {
+func (h *Handlers) fillOtherCopies(a *kctlmsg.DescribeLogsResponse) {
 	const maxStandbys = 3
 	needed := len(a.Losses) > 0
 	for i, l := range a.Losses {
 		a.Losses[i].OtherCopies = h.copiesOf(l.Topic, l.Partition)
 	}
 	for i, l := range a.Logs {
-		if l.Kind == private.LogCorrupt {
+		if l.Kind == kctlmsg.LogCorrupt {
 			a.Logs[i].OtherCopies, needed = h.copiesOf(l.Topic, l.Partition), true
 		}
 	}
@@ -68,14 +68,14 @@ func (h *Handlers) fillOtherCopies(a *private.DescribeLogsResponse) {
 	}
 	hosts := map[string]bool{}
 	h.o.EachConn(func(u protocol.ConnUsage) {
-		if u.ClientID == private.MirrorClientID {
+		if u.ClientID == kctlmsg.MirrorClientID {
 			hosts[u.Remote.Addr().String()] = true
 		}
 	})
 	a.Standbys = slices.Sorted(maps.Keys(hosts))[:min(len(hosts), maxStandbys)]
 }
 
-func (h *Handlers) copiesOf(topic string, partition int32) (c private.OtherCopies) {
+func (h *Handlers) copiesOf(topic string, partition int32) (c kctlmsg.OtherCopies) {
 	im := h.o.Set.Image()
 	t, ok := im.Topic(topic)
 	if !ok {

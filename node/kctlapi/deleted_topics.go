@@ -21,17 +21,17 @@ import (
 // deletedAPIs returns the routes for deleted topics. They wait for other brokers, so they do not use
 // the workers of status requests. Their handlers check the permissions on the topics.
 func (h *Handlers) deletedAPIs() []protocol.API {
-	w, busy := h.MirrorWorkers, broker.KctlFailure(private.ErrBusy)
+	w, busy := h.MirrorWorkers, broker.KctlFailure(kctlmsg.ErrBusy)
 	return []protocol.API{
-		private.ListDeleted.QueueCall(w, private.DeletedTopics{Failure: busy}, h.listDeleted),
-		private.Undelete.QueueCall(w, private.UndeleteResponse{Failure: busy}, h.undelete),
-		private.Purge.QueueCall(w, private.PurgeResponse{Failure: busy}, h.purge),
+		kctlmsg.ListDeleted.QueueCall(w, kctlmsg.DeletedTopics{Failure: busy}, h.listDeleted),
+		kctlmsg.Undelete.QueueCall(w, kctlmsg.UndeleteResponse{Failure: busy}, h.undelete),
+		kctlmsg.Purge.QueueCall(w, kctlmsg.PurgeResponse{Failure: busy}, h.purge),
 	}
 }
 
-func (h *Handlers) listDeleted(ctx context.Context, c *protocol.Call, q private.ListDeletedRequest,
-) private.DeletedTopics {
-	var a private.DeletedTopics
+func (h *Handlers) listDeleted(ctx context.Context, c *protocol.Call, q kctlmsg.ListDeletedRequest,
+) kctlmsg.DeletedTopics {
+	var a kctlmsg.DeletedTopics
 	if len(h.o.Cluster.SupportedLevels().Below(metadata.UndeleteLevel)) == 0 { // no promise during an upgrade
 		a.GraceMs = h.o.Retained.Grace().Milliseconds()
 	}
@@ -39,14 +39,14 @@ func (h *Handlers) listDeleted(ctx context.Context, c *protocol.Call, q private.
 		return a
 	}
 	if err := h.o.Quorum.Barrier(ctx); err != nil { // the topic may just have been deleted through another broker
-		return private.DeletedTopics{Failure: broker.KctlFailure(err)}
+		return kctlmsg.DeletedTopics{Failure: broker.KctlFailure(err)}
 	}
 	topics, silent := h.o.Retained.List(ctx, q.Topics)
 	a.Unresponsive = reasonsOf(silent)
 	who, now := h.o.Authorizer.Caller(c), h.o.Wall()
 	for _, t := range topics {
 		if who.Sees(acl.Topic, t.Name) {
-			a.Topics = append(a.Topics, private.DeletedTopic{
+			a.Topics = append(a.Topics, kctlmsg.DeletedTopic{
 				Name: t.Name, ID: t.ID.String(), Partitions: len(t.Logs), Replicas: t.ReplicationFactor,
 				Bytes: t.Bytes(), DeletedMs: t.Deleted.UnixMilli(), ExpiresMs: now.Add(t.TimeLeft()).UnixMilli(),
 				Incomplete: t.IncompletePartitions(),
@@ -63,7 +63,7 @@ func reasonsOf(silent retained.BrokerErrors) (reasons []string) {
 	return reasons
 }
 
-func (h *Handlers) undelete(ctx context.Context, c *protocol.Call, q private.UndeleteRequest) (a private.UndeleteResponse) {
+func (h *Handlers) undelete(ctx context.Context, c *protocol.Call, q kctlmsg.UndeleteRequest) (a kctlmsg.UndeleteResponse) {
 	who, name := h.o.Authorizer.Caller(c), cmp.Or(q.As, q.Topic.Name)
 	err := who.RequireUndelete(q)
 	if err == nil {
@@ -78,7 +78,7 @@ func (h *Handlers) undelete(ctx context.Context, c *protocol.Call, q private.Und
 	case q.Topic.ID == "":
 		err = &controller.RequestError{Reason: "the request has no topic id"}
 	default:
-		a.RestorePlan, err = h.o.Restores.Start(ctx, private.RestoreRequest{
+		a.RestorePlan, err = h.o.Restores.Start(ctx, kctlmsg.RestoreRequest{
 			ID: q.ID, Topic: q.Topic.Name, Deleted: q.Topic.ID, As: q.As, Partial: q.Partial, DryRun: q.DryRun,
 		})
 		visible := func(groups []string) []string {
@@ -96,24 +96,24 @@ func (h *Handlers) undelete(ctx context.Context, c *protocol.Call, q private.Und
 	return a
 }
 
-func (h *Handlers) purge(ctx context.Context, c *protocol.Call, q private.PurgeRequest) private.PurgeResponse {
+func (h *Handlers) purge(ctx context.Context, c *protocol.Call, q kctlmsg.PurgeRequest) kctlmsg.PurgeResponse {
 	if err := h.o.Quorum.Barrier(ctx); err != nil {
-		return private.PurgeResponse{Failure: broker.KctlFailure(err)}
+		return kctlmsg.PurgeResponse{Failure: broker.KctlFailure(err)}
 	}
 	topics, protects := map[uuid.UUID]string{}, controller.ProtectionOf(h.o.Cluster.View().Layers())
 	for _, t := range q.Topics {
 		if err := cmp.Or(h.o.Authorizer.Caller(c).RequirePurge(t, q.DryRun), protects.CheckDeletion(t.Name)); err != nil {
-			return private.PurgeResponse{Failure: broker.KctlFailure(err)}
+			return kctlmsg.PurgeResponse{Failure: broker.KctlFailure(err)}
 		}
 		id, err := uuid.Parse(t.ID)
 		if err != nil || id.IsZero() {
 			invalid := &controller.RequestError{Reason: fmt.Sprintf("%q is not a topic id", t.ID)}
-			return private.PurgeResponse{Failure: broker.KctlFailure(invalid)}
+			return kctlmsg.PurgeResponse{Failure: broker.KctlFailure(invalid)}
 		}
 		topics[id] = t.Name
 	}
 	if q.DryRun || len(topics) == 0 {
-		return private.PurgeResponse{}
+		return kctlmsg.PurgeResponse{}
 	}
-	return private.PurgeResponse{Unresponsive: reasonsOf(h.o.Retained.Purge(ctx, topics))}
+	return kctlmsg.PurgeResponse{Unresponsive: reasonsOf(h.o.Retained.Purge(ctx, topics))}
 }

@@ -24,7 +24,7 @@ type diskReading struct {
 
 // observe compares directories with a reading that is at least growthWindow old, if there is one.
 // The growth counts only as far as the window before had it too, since a single step predicts nothing.
-func (g *diskGrowth) observe(now time.Time, dirs []private.LogDir) {
+func (g *diskGrowth) observe(now time.Time, dirs []kctlmsg.LogDir) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if now.Sub(g.newer.at) >= growthWindow {

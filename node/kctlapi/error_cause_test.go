@@ -15,37 +15,37 @@ import (
 )
 
 func TestResponsesIncludeCauseCode(t *testing.T) {
-	check := func(want, got private.Cause, text string) {
+	check := func(want, got kctlmsg.Cause, text string) {
 		t.Helper()
 		if got != want {
 			t.Errorf("%q has the cause %q, want %q", text, got, want)
 		}
-		if want != "" && !private.Cause("").Is(want, text) {
+		if want != "" && !kctlmsg.Cause("").Is(want, text) {
 			t.Errorf("the previous release does not recognize %q as %s", text, want)
 		}
 	}
 	other := errors.New("other")
 	for _, c := range []struct {
 		problem replica.Problem
-		want    private.Cause
+		want    kctlmsg.Cause
 	}{
-		{replica.Problem{OpenErr: &commitlog.EpochAheadError{}}, private.CauseMetadataOlderThanLog},
+		{replica.Problem{OpenErr: &commitlog.EpochAheadError{}}, kctlmsg.CauseMetadataOlderThanLog},
 		{replica.Problem{OpenErr: &commitlog.EpochAheadError{Corruption: other}}, ""},
-		{replica.Problem{AwaitsArchive: &replica.ArchiveCatchUpError{Err: replica.ErrStoreUnclaimed}}, private.CauseStoreUnclaimed},
+		{replica.Problem{AwaitsArchive: &replica.ArchiveCatchUpError{Err: replica.ErrStoreUnclaimed}}, kctlmsg.CauseStoreUnclaimed},
 		{replica.Problem{AwaitsArchive: &replica.ArchiveCatchUpError{Unclaimed: true, Err: other}}, ""},
 	} {
 		l := describeProblem(c.problem)
 		check(c.want, l.Cause, l.Reason)
 	}
-	for err, want := range map[error]private.Cause{
-		fmt.Errorf("get: %w", objects.ErrThrottled):                 private.CauseStoreThrottles,
-		errors.Join(objects.ErrThrottled, context.DeadlineExceeded): private.CauseStoreThrottles,
+	for err, want := range map[error]kctlmsg.Cause{
+		fmt.Errorf("get: %w", objstore.ErrThrottled):                 kctlmsg.CauseStoreThrottles,
+		errors.Join(objstore.ErrThrottled, context.DeadlineExceeded): kctlmsg.CauseStoreThrottles,
 		other: "",
 	} {
 		f := storeFailure(err)
 		check(want, f.Cause, f.Reason)
 	}
-	large := refusal.ClientError{BatchTooLarge: true, Reason: new(batch.TooLargeError).Error()}
-	r := describeRejections([]refusal.Streak{{ClientError: large}}, denyListCaller{})[0]
-	check(private.CauseBatchTooLarge, r.Cause, r.Reason)
+	large := errorstats.ClientError{BatchTooLarge: true, Reason: new(batch.TooLargeError).Error()}
+	r := describeRejections([]errorstats.Streak{{ClientError: large}}, denyListCaller{})[0]
+	check(kctlmsg.CauseBatchTooLarge, r.Cause, r.Reason)
 }

@@ -11,9 +11,9 @@ import (
 
 // ListEventsAPI serves the history. It needs workers of its own, because without a quorum the others
 // can all be waiting for the metadata log.
-func (h *Handlers) ListEventsAPI(w *private.Workers, history *events.Reader) protocol.API {
-	serve := func(ctx context.Context, c *protocol.Call, q private.EventQuery) private.Events {
+func (h *Handlers) ListEventsAPI(w *kctlmsg.Workers, history *events.Reader) protocol.API {
+	serve := func(ctx context.Context, c *protocol.Call, q kctlmsg.EventQuery) kctlmsg.Events {
 		return history.Read(ctx, q, h.o.Authorizer.Caller(c).DecideForReader)
 	}
-	return private.ListEvents.QueueCall(w, private.Events{Failure: broker.KctlFailure(private.ErrBusy)}, serve)
+	return kctlmsg.ListEvents.QueueCall(w, kctlmsg.Events{Failure: broker.KctlFailure(kctlmsg.ErrBusy)}, serve)
 }

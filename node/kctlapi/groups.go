@@ -16,8 +16,8 @@ import (
 )
 
 // describeGroups returns each group's lag, time lag and the last rebalances.
-func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q private.GroupsRequest) private.Groups {
-	a := private.Groups{Groups: []private.Group{}}
+func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q kctlmsg.GroupsRequest) kctlmsg.Groups {
+	a := kctlmsg.Groups{Groups: []kctlmsg.Group{}}
 	now, who := h.o.Wall(), h.o.Authorizer.Caller(c)
 	seen := map[string]bool{} // a repeated id would multiply the answer
 	term, _ := h.o.Groups.RetentionPolicy()
@@ -27,10 +27,10 @@ func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q priva
 		}
 		seen[id] = true
 		if err := who.Require(acl.Describe, acl.Group, id); err != nil {
-			a.Groups = append(a.Groups, private.Group{Group: id, Failure: broker.KctlFailure(err)})
+			a.Groups = append(a.Groups, kctlmsg.Group{Group: id, Failure: broker.KctlFailure(err)})
 			continue
 		}
-		g, copied := private.Group{Group: id}, map[group.TopicPartition]bool{}
+		g, copied := kctlmsg.Group{Group: id}, map[group.TopicPartition]bool{}
 		isShare := false
 		var former, topics []string
 		lags, err := h.o.Groups.Lag(ctx, id)
@@ -42,13 +42,13 @@ func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q priva
 					copied[o.TopicPartition] = o.Mirrored
 				}
 				for _, r := range v.History() {
-					g.Rebalances = append(g.Rebalances, readmodel.DescribeRebalance(r))
+					g.Rebalances = append(g.Rebalances, clusterview.DescribeRebalance(r))
 				}
 			})
 		}
 		g.Failure = broker.KctlFailure(err)
 		for _, l := range lags {
-			p := private.GroupLag{
+			p := kctlmsg.GroupLag{
 				Topic: l.Topic, Partition: l.Partition, Committed: l.Offset, CommittedMs: l.Committed.UnixMilli(), End: -1, Lag: -1, TimeLagMs: -1,
 			}
 			p.Mirrored = new(copied[group.TopicPartition{Topic: l.Topic, Partition: l.Partition}])
@@ -67,28 +67,28 @@ func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q priva
 	return a
 }
 
-func (h *Handlers) dismissGroupLosses(_ context.Context, c *protocol.Call, q private.DismissGroupLossesRequest) private.ChangeResponse {
+func (h *Handlers) dismissGroupLosses(_ context.Context, c *protocol.Call, q kctlmsg.DismissGroupLossesRequest) kctlmsg.ChangeResponse {
 	err := h.o.Authorizer.Caller(c).RequireForChange(acl.Read, acl.Group, q.Group, "dismiss its lost records")
 	if err == nil {
 		_, err = h.o.Groups.CallAndWait(q.Group, &group.DismissLosses{ThroughMs: q.ThroughMs})
 	}
-	return private.ChangeResponse{Failure: broker.KctlFailure(err)}
+	return kctlmsg.ChangeResponse{Failure: broker.KctlFailure(err)}
 }
 
-func (h *Handlers) resetGroup(_ context.Context, c *protocol.Call, q private.ResetGroupRequest) private.ResetGroupResponse {
+func (h *Handlers) resetGroup(_ context.Context, c *protocol.Call, q kctlmsg.ResetGroupRequest) kctlmsg.ResetGroupResponse {
 	var resp group.Response
 	r, err := h.checkReset(c, q)
 	if err == nil {
 		resp, err = h.o.Groups.CallAndWait(q.Group, r)
 	}
 	if err != nil {
-		return private.ResetGroupResponse{Failure: broker.KctlFailure(err)}
+		return kctlmsg.ResetGroupResponse{Failure: broker.KctlFailure(err)}
 	}
-	return private.ResetGroupResponse{Previous: resp.(*group.CommitResponse).Replaced}
+	return kctlmsg.ResetGroupResponse{Previous: resp.(*group.CommitResponse).Replaced}
 }
 
 // checkReset refuses the whole request if one of its offsets may not be committed.
-func (h *Handlers) checkReset(c *protocol.Call, q private.ResetGroupRequest) (*group.LiveReset, error) {
+func (h *Handlers) checkReset(c *protocol.Call, q kctlmsg.ResetGroupRequest) (*group.LiveReset, error) {
 	who, im := h.o.Authorizer.Caller(c), h.o.Set.Image()
 	if err := who.RequireReset(q); err != nil {
 		return nil, err
@@ -116,9 +116,9 @@ func (h *Handlers) checkReset(c *protocol.Call, q private.ResetGroupRequest) (*g
 // GroupLagsAPI returns the route that answers with the lags which measure finds. It is separate from
 // APIs, because the read model is built from these handlers.
 func (h *Handlers) GroupLagsAPI(
-	measure func(ctx context.Context, q private.LagsRequest, group, topic func(string) bool) private.Lags,
+	measure func(ctx context.Context, q kctlmsg.LagsRequest, group, topic func(string) bool) kctlmsg.Lags,
 ) protocol.API {
-	serve := func(ctx context.Context, c *protocol.Call, q private.LagsRequest) private.Lags {
+	serve := func(ctx context.Context, c *protocol.Call, q kctlmsg.LagsRequest) kctlmsg.Lags {
 		who := h.o.Authorizer.Caller(c)
 		sees := func(kind acl.ResourceType) func(string) bool {
 			return func(name string) bool { return who.Sees(kind, name) }
@@ -128,11 +128,11 @@ func (h *Handlers) GroupLagsAPI(
 			a.Progress[i] = health.RedactProgress(p, sees(acl.Topic), sees(acl.TransactionalID))
 		}
 		if q.ProblemsOnly {
-			a.Groups, a.Progress = nil, slices.DeleteFunc(a.Progress, func(p private.GroupProgress) bool {
+			a.Groups, a.Progress = nil, slices.DeleteFunc(a.Progress, func(p kctlmsg.GroupProgress) bool {
 				return !health.GroupHasFinding(p)
 			})
 		}
 		return a
 	}
-	return private.GroupLags.QueueCall(h.ReportWorkers, private.Lags{Partial: true}, serve)
+	return kctlmsg.GroupLags.QueueCall(h.ReportWorkers, kctlmsg.Lags{Partial: true}, serve)
 }

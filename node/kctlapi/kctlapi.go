@@ -1,4 +1,4 @@
-// Package kctlapi answers the requests of kctl that Kafka's protocol lacks; package private defines them.
+// Package kctlapi answers the requests of kctl that Kafka's protocol lacks; package kctlmsg defines them.
 package kctlapi
 
 import (
@@ -33,7 +33,7 @@ type Options struct {
 	Wall          func() time.Time
 	Quorum        *quorum.Quorum
 	Cluster       *cluster.Cluster
-	Member        *member.Member // nil if the broker runs alone
+	Member        *clusterjoin.Member // nil if the broker runs alone
 	Set           *replica.Set
 	Dirs          *storage.Dirs
 	Groups        *coordinator.Coordinator
@@ -43,31 +43,31 @@ type Options struct {
 	Archive       *Archive // nil without a store
 	Restores      Restores
 	Retained      *retained.Service
-	Failures      *failing.Tracker
-	ErrorStats    *refusal.Counters
-	RecentCrashes func() []int64 // see private.Node.CrashesAgoMs
+	Failures      *taskhealth.Tracker
+	ErrorStats    *errorstats.Counters
+	RecentCrashes func() []int64 // see kctlmsg.Node.CrashesAgoMs
 	// DescribeExpiry describes the brokers' clocks and defaults.
-	DescribeExpiry func() *private.ExpiryStatus
+	DescribeExpiry func() *kctlmsg.ExpiryStatus
 	// BoundAddr returns the address on which a client listener listens; nil for an unknown name.
 	BoundAddr func(listener string) net.Addr
 	// EachConn describes the open connections of clients. It may be nil.
 	EachConn func(func(protocol.ConnUsage))
 	// UnknownPolicyTopics lists the imported topics whose cleanup and retention settings are unknown and
 	// have not been set since. It may be nil.
-	UnknownPolicyTopics func() []private.UnknownPolicy
-	Security            func() *private.SecurityFacts // nil: not reported
+	UnknownPolicyTopics func() []kctlmsg.UnknownPolicy
+	Security            func() *kctlmsg.SecurityFacts // nil: not reported
 
 	Config *config.Broker // the static settings
 }
 
 // Handlers serves kctl on the client listeners.
 type Handlers struct {
-	*private.Workers
+	*kctlmsg.Workers
 	// ReportWorkers serve the reports that any user may request, so that those cannot delay an
 	// administrator's changes.
-	ReportWorkers *private.Workers
-	MirrorWorkers *private.Workers
-	StoreWorkers  *private.Workers // nil without a store
+	ReportWorkers *kctlmsg.Workers
+	MirrorWorkers *kctlmsg.Workers
+	StoreWorkers  *kctlmsg.Workers // nil without a store
 	o             Options
 	growth        diskGrowth
 	syncs         syncDelays
@@ -76,33 +76,33 @@ type Handlers struct {
 // New returns the handlers. It starts no goroutine: the caller runs the workers.
 func New(o Options) *Handlers {
 	h := &Handlers{
-		Workers: private.NewWorkers(), ReportWorkers: private.NewWorkers(), MirrorWorkers: private.NewWorkers(), o: o,
+		Workers: kctlmsg.NewWorkers(), ReportWorkers: kctlmsg.NewWorkers(), MirrorWorkers: kctlmsg.NewWorkers(), o: o,
 	}
 	if o.Archive != nil {
-		h.StoreWorkers = private.NewWorkers()
+		h.StoreWorkers = kctlmsg.NewWorkers()
 	}
 	return h
 }
 
 // APIs returns the routes for the client listeners.
 func (h *Handlers) APIs() []protocol.API {
-	w, reports, busy := h.Workers, h.ReportWorkers, broker.KctlFailure(private.ErrBusy)
-	noLogs := private.DescribeLogsResponse{Failure: busy, Broker: int32(h.o.ID), Logs: []private.LogProblem{}}
+	w, reports, busy := h.Workers, h.ReportWorkers, broker.KctlFailure(kctlmsg.ErrBusy)
+	noLogs := kctlmsg.DescribeLogsResponse{Failure: busy, Broker: int32(h.o.ID), Logs: []kctlmsg.LogProblem{}}
 	return append([]protocol.API{
-		private.DescribeCluster.QueueCall(w, private.Cluster{RespondingBroker: int32(h.o.ID), Controller: -1}, h.describeCluster),
-		private.DescribeNode.Route(h.describeNode),
-		private.Drain.Queue(w, private.ChangeResponse{Failure: busy}, h.drainBroker),
-		private.Remove.Queue(w, private.ChangeResponse{Failure: busy}, h.removeBroker),
-		private.DescribeGroups.QueueCall(reports, private.Groups{Groups: []private.Group{{Failure: busy}}}, h.describeGroups),
-		private.DismissGroupLosses.QueueCall(w, private.ChangeResponse{Failure: busy}, h.dismissGroupLosses),
-		private.ResetGroup.QueueCall(w, private.ResetGroupResponse{Failure: busy}, h.resetGroup),
-		private.DescribeLogs.QueueCall(w, noLogs, h.describeLogs),
-		private.DescribeTopics.QueueCall(reports, private.Topics{Failure: busy}, h.describeTopics),
-		private.DescribeProducerStats.QueueCall(reports, private.ProducerStatsResponse{Failure: busy}, h.describeWriters),
-		private.DescribeSegments.QueueCall(w, private.Segments{Failure: busy}, h.describeSegments),
-		private.TransferRaft.Queue(w, private.ChangeResponse{Failure: busy}, h.transferRaft),
-		private.Prune.Queue(w, private.PruneResponse{Failure: busy}, h.pruneStrayLogs),
-		private.DismissLosses.Queue(w, private.LossList{Failure: busy}, h.dismissLosses),
-		private.Revoke.Route(h.revoke),
+		kctlmsg.DescribeCluster.QueueCall(w, kctlmsg.Cluster{RespondingBroker: int32(h.o.ID), Controller: -1}, h.describeCluster),
+		kctlmsg.DescribeNode.Route(h.describeNode),
+		kctlmsg.Drain.Queue(w, kctlmsg.ChangeResponse{Failure: busy}, h.drainBroker),
+		kctlmsg.Remove.Queue(w, kctlmsg.ChangeResponse{Failure: busy}, h.removeBroker),
+		kctlmsg.DescribeGroups.QueueCall(reports, kctlmsg.Groups{Groups: []kctlmsg.Group{{Failure: busy}}}, h.describeGroups),
+		kctlmsg.DismissGroupLosses.QueueCall(w, kctlmsg.ChangeResponse{Failure: busy}, h.dismissGroupLosses),
+		kctlmsg.ResetGroup.QueueCall(w, kctlmsg.ResetGroupResponse{Failure: busy}, h.resetGroup),
+		kctlmsg.DescribeLogs.QueueCall(w, noLogs, h.describeLogs),
+		kctlmsg.DescribeTopics.QueueCall(reports, kctlmsg.Topics{Failure: busy}, h.describeTopics),
+		kctlmsg.DescribeProducerStats.QueueCall(reports, kctlmsg.ProducerStatsResponse{Failure: busy}, h.describeWriters),
+		kctlmsg.DescribeSegments.QueueCall(w, kctlmsg.Segments{Failure: busy}, h.describeSegments),
+		kctlmsg.TransferRaft.Queue(w, kctlmsg.ChangeResponse{Failure: busy}, h.transferRaft),
+		kctlmsg.Prune.Queue(w, kctlmsg.PruneResponse{Failure: busy}, h.pruneStrayLogs),
+		kctlmsg.DismissLosses.Queue(w, kctlmsg.LossList{Failure: busy}, h.dismissLosses),
+		kctlmsg.Revoke.Route(h.revoke),
 	}, slices.Concat(h.mirrorAPIs(), h.archiveAPIs(), h.deletedAPIs())...)
 }

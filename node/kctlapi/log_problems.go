@@ -24,8 +24,8 @@ import (
 const maxProblems = 1000
 
 // describeLogs tells kctl what is wrong with logs on this broker, the worst first.
-func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ private.Empty) private.DescribeLogsResponse {
-	a := private.DescribeLogsResponse{Broker: int32(h.o.ID), Logs: []private.LogProblem{}, Expiry: h.o.DescribeExpiry()}
+func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ kctlmsg.Empty) kctlmsg.DescribeLogsResponse {
+	a := kctlmsg.DescribeLogsResponse{Broker: int32(h.o.ID), Logs: []kctlmsg.LogProblem{}, Expiry: h.o.DescribeExpiry()}
 	if !a.Expiry.JumpAtStartup {
 		a.ClockJumpMs = a.Expiry.ClockJumpMs
 	}
@@ -47,9 +47,9 @@ func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ private
 	a.Hanging, a.TxnsSearched = h.hangingTransactions(ctx)
 	a.GossipUnreachable = h.closedGossipPorts(ctx)
 	kinds := []string{
-		private.LogCorrupt, private.LogAheadOfLeader, private.LogAwaitsArchive, private.LogOpenFailed, private.LogDiffers, private.LogCleanupBlocked,
+		kctlmsg.LogCorrupt, kctlmsg.LogAheadOfLeader, kctlmsg.LogAwaitsArchive, kctlmsg.LogOpenFailed, kctlmsg.LogDiffers, kctlmsg.LogCleanupBlocked,
 	}
-	slices.SortFunc(a.Logs, func(x, y private.LogProblem) int {
+	slices.SortFunc(a.Logs, func(x, y kctlmsg.LogProblem) int {
 		return cmp.Or(cmp.Compare(slices.Index(kinds, x.Kind), slices.Index(kinds, y.Kind)), cmp.Compare(x.Topic, y.Topic), cmp.Compare(x.Partition, y.Partition))
 	})
 	if len(a.Logs) > maxProblems {
@@ -60,12 +60,12 @@ func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ private
 	h.fillOtherCopies(&a)
 	who := h.o.Authorizer.Caller(c)
 	hideLogs(&a, who)
-	a.Failing = failingParts(h.o.Failures, func(w failing.Task) bool { return maySeeFailure(who, w) }, who)
+	a.Failing = failingParts(h.o.Failures, func(w taskhealth.Task) bool { return maySeeFailure(who, w) }, who)
 	return a
 }
 
 // fillDirectories fills in each log's directory, for the commands that work on its files.
-func (h *Handlers) fillDirectories(logs []private.LogProblem) {
+func (h *Handlers) fillDirectories(logs []kctlmsg.LogProblem) {
 	if len(logs) == 0 {
 		return
 	}
@@ -81,34 +81,34 @@ func (h *Handlers) fillDirectories(logs []private.LogProblem) {
 	}
 }
 
-func describeProblem(t replica.Problem) private.LogProblem {
-	out := private.LogProblem{Topic: t.Topic, Partition: t.Partition}
+func describeProblem(t replica.Problem) kctlmsg.LogProblem {
+	out := kctlmsg.LogProblem{Topic: t.Topic, Partition: t.Partition}
 	switch {
 	case t.Corruption != nil:
-		out.Kind, out.From, out.To, out.Reason = private.LogCorrupt, t.Corruption.From, t.Corruption.To, t.Corruption.Err.Error()
+		out.Kind, out.From, out.To, out.Reason = kctlmsg.LogCorrupt, t.Corruption.From, t.Corruption.To, t.Corruption.Err.Error()
 	case t.OpenErr != nil:
-		out.Kind, out.Reason = private.LogOpenFailed, t.OpenErr.Error()
+		out.Kind, out.Reason = kctlmsg.LogOpenFailed, t.OpenErr.Error()
 		if ahead, ok := errors.AsType[*commitlog.EpochAheadError](t.OpenErr); ok && ahead.Corruption == nil {
-			out.Cause = private.CauseMetadataOlderThanLog
+			out.Cause = kctlmsg.CauseMetadataOlderThanLog
 		}
 	case t.AwaitsArchive != nil:
-		out.Kind, out.Reason = private.LogAwaitsArchive, t.AwaitsArchive.Error()
+		out.Kind, out.Reason = kctlmsg.LogAwaitsArchive, t.AwaitsArchive.Error()
 		out.From, out.To = t.AwaitsArchive.End, t.AwaitsArchive.ArchiveEnd
 		if errors.Is(t.AwaitsArchive, replica.ErrStoreUnclaimed) {
-			out.Cause = private.CauseStoreUnclaimed
+			out.Cause = kctlmsg.CauseStoreUnclaimed
 		}
 	case t.AheadOfLeader != nil:
-		out.Kind, out.From, out.To = private.LogAheadOfLeader, t.AheadOfLeader.From, t.AheadOfLeader.To
+		out.Kind, out.From, out.To = kctlmsg.LogAheadOfLeader, t.AheadOfLeader.From, t.AheadOfLeader.To
 		out.Reason = fmt.Sprintf("the leader, broker %d, is missing these committed records", t.AheadOfLeader.Leader)
 	case t.Differs != nil:
-		out.Kind, out.From, out.To = private.LogDiffers, t.Differs.From, t.Differs.To
+		out.Kind, out.From, out.To = kctlmsg.LogDiffers, t.Differs.From, t.Differs.To
 		out.Reason = t.Differs.Reason
 		if out.Reason == "" {
 			out.Reason = fmt.Sprintf("the leader, broker %d, has different records at these offsets", t.Differs.Leader)
 		}
 	default:
 		h := t.CleanupBlocked
-		out.Kind, out.From, out.To, out.Bytes = private.LogCleanupBlocked, h.From, h.To, h.Bytes
+		out.Kind, out.From, out.To, out.Bytes = kctlmsg.LogCleanupBlocked, h.From, h.To, h.Bytes
 		if !h.Until.IsZero() {
 			out.UntilMs = h.Until.UnixMilli()
 		}
@@ -137,24 +137,24 @@ func describeBlockage(h *commitlog.CleanupBlocker) string {
 
 // inheritedUnknownPolicy lists the first topics that a restore or a mirror has taken from brokers whose
 // default cleanup policies differed. Either policy could delete records that those brokers kept.
-func inheritedUnknownPolicy(im *metadata.Image) (topics []private.UnknownPolicy) {
+func inheritedUnknownPolicy(im *metadata.Image) (topics []kctlmsg.UnknownPolicy) {
 	none := config.StoredValue{Origin: config.OriginInherited}.Text()
 	for t := range im.Topics() {
 		own := im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name})
 		if own["cleanup.policy"] == none && !metadata.IngestOf(t).SourceOwnsLog() && len(topics) < maxProblems {
-			topics = append(topics, private.UnknownPolicy{Topic: t.Name, KeepsAll: true})
+			topics = append(topics, kctlmsg.UnknownPolicy{Topic: t.Name, KeepsAll: true})
 		}
 	}
 	return topics
 }
 
 // raisedLimits lists the settings that restores have raised, for the first topics that have any.
-func raisedLimits(im *metadata.Image) (raised []private.RaisedLimit) {
+func raisedLimits(im *metadata.Image) (raised []kctlmsg.RaisedLimit) {
 	for t := range im.Topics() {
 		own := im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name})
 		for _, name := range slices.Sorted(maps.Keys(own)) {
 			if s := config.ParseStored(own[name]); s.Origin == config.OriginRaisedByRestore && !metadata.IngestOf(t).SourceOwnsLog() {
-				limit := private.RaisedLimit{Topic: t.Name, Name: name, Value: s.Value, Before: s.Before}
+				limit := kctlmsg.RaisedLimit{Topic: t.Name, Name: name, Value: s.Value, Before: s.Before}
 				raised = append(raised, limit)
 			}
 		}
@@ -167,9 +167,9 @@ func raisedLimits(im *metadata.Image) (raised []private.RaisedLimit) {
 
 // outdatedSettings lists the values that keep the meaning of an earlier release, for kctl doctor.
 // DescribeConfigs shows them like any others.
-func (h *Handlers) outdatedSettings() (all []private.LegacySetting) {
+func (h *Handlers) outdatedSettings() (all []kctlmsg.LegacySetting) {
 	add := func(resource string, o config.Outdated) {
-		all = append(all, private.LegacySetting{Resource: resource, Name: o.Name, Reason: o.Reason, Fix: o.Fix, Set: o.Set})
+		all = append(all, kctlmsg.LegacySetting{Resource: resource, Name: o.Name, Reason: o.Reason, Fix: o.Fix, Set: o.Set})
 	}
 	for _, o := range h.o.Config.Outdated {
 		o.Set = "" // a command would hide the value in the broker's file, but not correct it

@@ -23,18 +23,18 @@ const catchUpTimeout = time.Second
 // mirrorAPIs returns the routes for mirrors. Requests that change a mirror have their own workers,
 // because they wait for a source cluster that may not respond.
 func (h *Handlers) mirrorAPIs() []protocol.API {
-	busy := broker.KctlFailure(private.ErrBusy)
+	busy := broker.KctlFailure(kctlmsg.ErrBusy)
 	return []protocol.API{
-		private.DescribeMirrors.QueueCall(h.Workers, private.Mirrors{Failure: busy}, h.describeMirrors),
-		private.MirrorOrigins.QueueCall(h.Workers, private.Origins{Failure: busy}, h.mirrorOrigins),
-		private.CompareMirror.QueueCall(h.Workers, private.CompareResponse{Failure: busy}, h.compareMirror),
-		private.CreateMirror.Queue(h.MirrorWorkers, private.MirrorPlan{Failure: busy}, h.createMirror),
-		private.ChangeMirror.Queue(h.MirrorWorkers, private.ChangeMirrorResponse{Failure: busy}, h.changeMirror),
-		private.MirrorFailback.Queue(h.MirrorWorkers, private.FailbackState{Failure: busy}, h.rollBackMirror),
+		kctlmsg.DescribeMirrors.QueueCall(h.Workers, kctlmsg.Mirrors{Failure: busy}, h.describeMirrors),
+		kctlmsg.MirrorOrigins.QueueCall(h.Workers, kctlmsg.Origins{Failure: busy}, h.mirrorOrigins),
+		kctlmsg.CompareMirror.QueueCall(h.Workers, kctlmsg.CompareResponse{Failure: busy}, h.compareMirror),
+		kctlmsg.CreateMirror.Queue(h.MirrorWorkers, kctlmsg.MirrorPlan{Failure: busy}, h.createMirror),
+		kctlmsg.ChangeMirror.Queue(h.MirrorWorkers, kctlmsg.ChangeMirrorResponse{Failure: busy}, h.changeMirror),
+		kctlmsg.MirrorFailback.Queue(h.MirrorWorkers, kctlmsg.FailbackState{Failure: busy}, h.rollBackMirror),
 	}
 }
 
-func (h *Handlers) describeMirrors(ctx context.Context, c *protocol.Call, q private.MirrorsRequest) private.Mirrors {
+func (h *Handlers) describeMirrors(ctx context.Context, c *protocol.Call, q kctlmsg.MirrorsRequest) kctlmsg.Mirrors {
 	if _, known := h.o.Quorum.Leader(); known && q.Name != "" {
 		limited, cancel := context.WithTimeout(ctx, catchUpTimeout)
 		_ = h.o.Quorum.Barrier(limited) // an older status is better than none
@@ -53,14 +53,14 @@ func (h *Handlers) describeMirrors(ctx context.Context, c *protocol.Call, q priv
 
 // mirrorOrigins answers from the newest metadata or not at all, because the caller removes and
 // withholds permissions by the answer.
-func (h *Handlers) mirrorOrigins(ctx context.Context, c *protocol.Call, q private.OriginsRequest) private.Origins {
+func (h *Handlers) mirrorOrigins(ctx context.Context, c *protocol.Call, q kctlmsg.OriginsRequest) kctlmsg.Origins {
 	limited, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
 	if err := h.o.Quorum.Barrier(limited); err != nil {
-		return private.Origins{Failure: broker.KctlFailure(err)}
+		return kctlmsg.Origins{Failure: broker.KctlFailure(err)}
 	}
 	origins, who := mirror.OriginsForRequest(h.o.Quorum.Image(), q), h.o.Authorizer.Caller(c)
-	isHidden := func(t private.OriginTopic) bool { return !who.Sees(acl.Topic, t.Name) }
+	isHidden := func(t kctlmsg.OriginTopic) bool { return !who.Sees(acl.Topic, t.Name) }
 	if slices.ContainsFunc(origins.Topics, isHidden) { // the filters may name such a topic
 		origins.Topics, origins.Filters = slices.DeleteFunc(origins.Topics, isHidden), nil
 	}
@@ -92,19 +92,19 @@ func bootstrapList(im *metadata.Image, listener string) string {
 
 // createMirror and changeMirror do not filter names by ACLs: they require Alter on the cluster,
 // with which a user can grant any permission anyway.
-func (h *Handlers) createMirror(ctx context.Context, q private.CreateMirrorRequest) private.MirrorPlan {
+func (h *Handlers) createMirror(ctx context.Context, q kctlmsg.CreateMirrorRequest) kctlmsg.MirrorPlan {
 	plan, err := h.o.Mirrors.Create(ctx, q)
 	plan.Failure = broker.KctlFailure(err)
 	return plan
 }
 
-func (h *Handlers) changeMirror(ctx context.Context, q private.ChangeMirrorRequest) private.ChangeMirrorResponse {
+func (h *Handlers) changeMirror(ctx context.Context, q kctlmsg.ChangeMirrorRequest) kctlmsg.ChangeMirrorResponse {
 	resp, err := h.o.Mirrors.Change(ctx, q)
 	resp.Failure = broker.KctlFailure(err)
 	return resp
 }
 
-func (h *Handlers) rollBackMirror(ctx context.Context, q private.FailbackRequest) private.FailbackState {
+func (h *Handlers) rollBackMirror(ctx context.Context, q kctlmsg.FailbackRequest) kctlmsg.FailbackState {
 	state, err := h.o.Mirrors.FailbackStep(ctx, q)
 	state.Failure = broker.KctlFailure(err)
 	return state
@@ -112,30 +112,30 @@ func (h *Handlers) rollBackMirror(ctx context.Context, q private.FailbackRequest
 
 // hideMirror removes the names that the caller's ACLs hide. The entries and their states stay, as
 // in hideLogs.
-func hideMirror(m *private.Mirror, who caller) {
+func hideMirror(m *kctlmsg.Mirror, who caller) {
 	hides := false
 	for i, t := range m.Topics {
 		if !who.Sees(acl.Topic, t.Name) {
 			hides = true
-			m.Topics[i] = private.MirrorTopic{
-				Name: private.HiddenName, State: t.State, MirrorLag: t.MirrorLag, LateRecords: t.LateRecords,
+			m.Topics[i] = kctlmsg.MirrorTopic{
+				Name: kctlmsg.HiddenName, State: t.State, MirrorLag: t.MirrorLag, LateRecords: t.LateRecords,
 			}
-			m.Settings[mirror.TopicsInclude] = private.HiddenName // it may name the topic
+			m.Settings[mirror.TopicsInclude] = kctlmsg.HiddenName // it may name the topic
 		}
 	}
 	for i, name := range m.LateTopics {
 		if !who.Sees(acl.Topic, name) {
-			m.LateTopics[i] = private.HiddenName
+			m.LateTopics[i] = kctlmsg.HiddenName
 		}
 	}
-	for _, notes := range [][]private.MirrorNote{m.Waiting, m.Skipped, m.MissingPermissions} {
+	for _, notes := range [][]kctlmsg.MirrorNote{m.Waiting, m.Skipped, m.MissingPermissions} {
 		for i, n := range notes {
 			if n.Topic != "" && !who.Sees(acl.Topic, n.Topic) || n.Group != "" && !who.Sees(acl.Group, n.Group) ||
-				hides && n.Kind == private.NoteFreezeFailed { // its advice can name any topic
-				notes[i] = private.MirrorNote{Text: "details are hidden because you are not authorized to describe " +
+				hides && n.Kind == kctlmsg.NoteFreezeFailed { // its advice can name any topic
+				notes[i] = kctlmsg.MirrorNote{Text: "details are hidden because you are not authorized to describe " +
 					"the topic or group"}
 				if n.Kind != "" {
-					notes[i].Kind, notes[i].Topic = n.Kind, private.HiddenName
+					notes[i].Kind, notes[i].Topic = n.Kind, kctlmsg.HiddenName
 				}
 			}
 		}
@@ -144,7 +144,7 @@ func hideMirror(m *private.Mirror, who caller) {
 
 // compareMirror shows values of settings and quotas, so it needs the permissions of the Kafka
 // requests that show them.
-func (h *Handlers) compareMirror(ctx context.Context, c *protocol.Call, q private.CompareRequest) private.CompareResponse {
+func (h *Handlers) compareMirror(ctx context.Context, c *protocol.Call, q kctlmsg.CompareRequest) kctlmsg.CompareResponse {
 	who := h.o.Authorizer.Caller(c)
 	var err error
 	if q.QuotasKnown {
@@ -156,27 +156,27 @@ func (h *Handlers) compareMirror(ctx context.Context, c *protocol.Call, q privat
 	for i := 0; err == nil && i < len(q.Groups); i++ {
 		err = who.Require(acl.DescribeConfigs, acl.Group, q.Groups[i].Name)
 	}
-	var found []private.MirrorFinding
+	var found []kctlmsg.MirrorFinding
 	if err == nil {
 		found, err = h.o.Mirrors.Compare(ctx, q)
 	}
-	var missing []private.MissingItem
+	var missing []kctlmsg.MissingItem
 	if err == nil && q.Missing {
 		missing, err = h.o.Mirrors.FindMissing(ctx, q.Name, q.Patterns)
 		missing = hideMissing(missing, who)
 	}
-	return private.CompareResponse{Failure: broker.KctlFailure(err), Findings: found, Missing: missing}
+	return kctlmsg.CompareResponse{Failure: broker.KctlFailure(err), Findings: found, Missing: missing}
 }
 
 // hideMissing empties the entries with names that the caller's ACLs hide. It never returns nil.
-func hideMissing(all []private.MissingItem, who caller) []private.MissingItem {
+func hideMissing(all []kctlmsg.MissingItem, who caller) []kctlmsg.MissingItem {
 	hides := func(t acl.ResourceType, names []string) bool {
 		return slices.ContainsFunc(names, func(name string) bool { return !who.Sees(t, name) })
 	}
-	shown := []private.MissingItem{}
+	shown := []kctlmsg.MissingItem{}
 	for _, m := range all {
 		if hides(acl.Topic, m.Topics) || hides(acl.Group, m.Groups) || hides(acl.TransactionalID, m.TransactionalIDs) {
-			m = private.MissingItem{
+			m = kctlmsg.MissingItem{
 				Kind: m.Kind, Unknown: m.Unknown, BlocksCutover: m.BlocksCutover,
 				Text: "details are hidden because you are not authorized to describe the resource",
 				Advice: "run the command as a user " +

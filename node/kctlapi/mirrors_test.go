@@ -10,18 +10,18 @@ import (
 )
 
 func TestMirrorStatusRedactsNamesButKeepsStates(t *testing.T) {
-	m := private.Mirror{
+	m := kctlmsg.Mirror{
 		Settings: map[string]string{"topics.include": "public,salaries", "bootstrap.servers": "old:9092"},
-		Topics: []private.MirrorTopic{
+		Topics: []kctlmsg.MirrorTopic{
 			{Name: "public"},
-			{Name: "salaries", State: private.StateFailed, Partitions: []private.MirrorPartition{{Error: "salaries"}}},
+			{Name: "salaries", State: kctlmsg.StateFailed, Partitions: []kctlmsg.MirrorPartition{{Error: "salaries"}}},
 		},
-		Waiting: []private.MirrorNote{{Topic: "salaries", Text: "salaries-0"}, {Group: "salaries", Text: "salaries"}},
+		Waiting: []kctlmsg.MirrorNote{{Topic: "salaries", Text: "salaries-0"}, {Group: "salaries", Text: "salaries"}},
 	}
 	hideMirror(&m, denyListCaller{"salaries": acl.Describe})
 	text, err := json.Marshal(m)
 	if err != nil || strings.Contains(string(text), "salaries") || m.Topics[0].Name != "public" ||
-		m.Topics[1].State != private.StateFailed || len(m.Waiting) != 2 || m.Settings["bootstrap.servers"] != "old:9092" {
+		m.Topics[1].State != kctlmsg.StateFailed || len(m.Waiting) != 2 || m.Settings["bootstrap.servers"] != "old:9092" {
 		t.Errorf("%s, %v", text, err)
 	}
 }

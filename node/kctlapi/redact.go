@@ -30,37 +30,37 @@ func visibleTopics(im *metadata.Image, names []string, who caller) map[uuid.UUID
 
 // hideLogs removes the names and details that the caller's ACLs hide. The entries stay, because a
 // health check must not call a cluster healthy only because its user cannot see the damage.
-func hideLogs(a *private.DescribeLogsResponse, who caller) {
+func hideLogs(a *kctlmsg.DescribeLogsResponse, who caller) {
 	const reason = "in a topic that you are not authorized to describe"
 	for i, l := range a.Logs {
 		if !who.Sees(acl.Topic, l.Topic) {
-			a.Logs[i] = private.LogProblem{Topic: private.HiddenName, Kind: l.Kind, Reason: reason}
+			a.Logs[i] = kctlmsg.LogProblem{Topic: kctlmsg.HiddenName, Kind: l.Kind, Reason: reason}
 		}
 	}
 	for i, s := range a.Strays {
 		if !who.Sees(acl.Topic, s.Topic) {
-			a.Strays[i] = private.StrayLogSummary{Topic: private.HiddenName, Bytes: s.Bytes}
+			a.Strays[i] = kctlmsg.StrayLogSummary{Topic: kctlmsg.HiddenName, Bytes: s.Bytes}
 		}
 	}
 	for i, l := range a.Losses {
 		if !who.Sees(acl.Topic, l.Topic) {
-			a.Losses[i] = private.LostRecords{Topic: private.HiddenName}
+			a.Losses[i] = kctlmsg.LostRecords{Topic: kctlmsg.HiddenName}
 		}
 	}
-	a.Raised = slices.DeleteFunc(a.Raised, func(r private.RaisedLimit) bool {
+	a.Raised = slices.DeleteFunc(a.Raised, func(r kctlmsg.RaisedLimit) bool {
 		return !who.May(acl.DescribeConfigs, acl.Topic, r.Topic) || !who.Sees(acl.Topic, r.Topic)
 	})
 	a.UnknownPolicy = slices.Clone(a.UnknownPolicy)
 	for i, p := range a.UnknownPolicy {
 		if !who.Sees(acl.Topic, p.Topic) {
-			a.UnknownPolicy[i].Topic = private.HiddenName
+			a.UnknownPolicy[i].Topic = kctlmsg.HiddenName
 		}
 	}
 	// DescribeProducers needs Read. Monitoring should find a hanging transaction without the
 	// permission to read records, so here only an explicit Deny of Read hides one.
 	for i, t := range a.Hanging {
 		if !who.Sees(acl.Topic, t.Topic) || who.Denied(acl.Read, acl.Topic, t.Topic) {
-			a.Hanging[i] = private.OpenTxn{Topic: private.HiddenName}
+			a.Hanging[i] = kctlmsg.OpenTxn{Topic: kctlmsg.HiddenName}
 		}
 	}
 	if !who.May(acl.DescribeConfigs, acl.Cluster, acl.ClusterName) {
@@ -76,23 +76,23 @@ func hideLogs(a *private.DescribeLogsResponse, who caller) {
 			kind, name = acl.Topic, topic
 		}
 		if !who.May(acl.DescribeConfigs, kind, name) || !who.Sees(kind, name) {
-			a.Settings[i] = private.LegacySetting{
-				Resource: "a setting", Name: private.HiddenName, Reason: "in settings that you are not authorized to describe",
+			a.Settings[i] = kctlmsg.LegacySetting{
+				Resource: "a setting", Name: kctlmsg.HiddenName, Reason: "in settings that you are not authorized to describe",
 				Fix: "ask a user who has the DescribeConfigs permission",
 			}
 		}
 	}
 }
 
-func hideValues(a *private.ExpiryStatus) {
+func hideValues(a *kctlmsg.ExpiryStatus) {
 	for i := 0; a != nil && i < len(a.Mismatches); i++ {
-		a.Mismatches[i] = private.DefaultMismatch{Names: a.Mismatches[i].Names, ForMs: a.Mismatches[i].ForMs}
+		a.Mismatches[i] = kctlmsg.DefaultMismatch{Names: a.Mismatches[i].Names, ForMs: a.Mismatches[i].ForMs}
 	}
 }
 
 // hideWaitingTopics removes the topics that the caller may not see from the list of topics that
 // wait for a fenced broker. The count of waiting partitions stays.
-func hideWaitingTopics(c *private.Cluster, who caller) {
+func hideWaitingTopics(c *kctlmsg.Cluster, who caller) {
 	for i := range c.Brokers {
 		b := &c.Brokers[i]
 		b.LeaderlessTopics = slices.DeleteFunc(b.LeaderlessTopics, func(topic string) bool { return !who.Sees(acl.Topic, topic) })
@@ -101,9 +101,9 @@ func hideWaitingTopics(c *private.Cluster, who caller) {
 
 // hideTopicsOf removes from a group the topics that the caller may not describe, as OffsetFetch
 // does. topics also has the topics that the group subscribes to.
-func hideTopicsOf(g *private.Group, topics []string, who caller) {
+func hideTopicsOf(g *kctlmsg.Group, topics []string, who caller) {
 	all, hidden := len(g.Partitions), func(topic string) bool { return !who.Sees(acl.Topic, topic) }
-	g.Partitions = slices.DeleteFunc(g.Partitions, func(p private.GroupLag) bool { return hidden(p.Topic) })
+	g.Partitions = slices.DeleteFunc(g.Partitions, func(p kctlmsg.GroupLag) bool { return hidden(p.Topic) })
 	if len(g.Partitions) < all || slices.ContainsFunc(topics, hidden) {
 		for i := range g.Rebalances {
 			g.Rebalances[i].Reason = "" // clients name topics in it
@@ -113,10 +113,10 @@ func hideTopicsOf(g *private.Group, topics []string, who caller) {
 
 // hideArchive removes the names and error texts that the caller may not see. The figures stay, as
 // in hideLogs.
-func hideArchive(a *private.ArchiveStatus, who caller) {
+func hideArchive(a *kctlmsg.ArchiveStatus, who caller) {
 	for i, t := range a.Topics {
 		if !who.Sees(acl.Topic, t.Name) {
-			a.Topics[i].Name, a.Topics[i].Partitions = private.HiddenName, nil
+			a.Topics[i].Name, a.Topics[i].Partitions = kctlmsg.HiddenName, nil
 			if t.Error != "" {
 				a.Topics[i].Error = hiddenNote
 			}
@@ -126,7 +126,7 @@ func hideArchive(a *private.ArchiveStatus, who caller) {
 		a.Backups.Failed = hideNotes(a.Backups.Failed, who)
 		for i, l := range a.Backups.Lost {
 			if l.Topic != "" && !who.Sees(acl.Topic, l.Topic) {
-				a.Backups.Lost[i] = private.ArchiveLoss{Topic: private.HiddenName, Text: hiddenNote, Backup: l.Backup}
+				a.Backups.Lost[i] = kctlmsg.ArchiveLoss{Topic: kctlmsg.HiddenName, Text: hiddenNote, Backup: l.Backup}
 			}
 		}
 	}
@@ -136,11 +136,11 @@ func hideArchive(a *private.ArchiveStatus, who caller) {
 		r.Lost = slices.Clone(r.Lost)
 		for i, l := range r.Lost {
 			if !who.Sees(acl.Topic, l.Topic) {
-				r.Lost[i] = private.LostOffsets{Topic: private.HiddenName, Cause: hiddenNote}
+				r.Lost[i] = kctlmsg.LostOffsets{Topic: kctlmsg.HiddenName, Cause: hiddenNote}
 			}
 		}
 		if r.Topic != "" && !who.Sees(acl.Topic, r.Topic) {
-			r.Topic = private.HiddenName
+			r.Topic = kctlmsg.HiddenName
 		}
 		a.Restore = &r
 	}
@@ -150,11 +150,11 @@ const hiddenNote = "details are hidden because you are not authorized to describ
 
 // hideNotes hides the notes about topics that the caller may not see. It returns a copy, since the
 // notes may be those that a service keeps.
-func hideNotes(notes []private.Note, who caller) []private.Note {
+func hideNotes(notes []kctlmsg.Note, who caller) []kctlmsg.Note {
 	notes = slices.Clone(notes)
 	for i, n := range notes {
 		if n.Topic != "" && !who.Sees(acl.Topic, n.Topic) {
-			notes[i] = private.Note{Text: hiddenNote}
+			notes[i] = kctlmsg.Note{Text: hiddenNote}
 		}
 	}
 	return notes

@@ -26,23 +26,23 @@ func (d denyListCaller) Sees(t acl.ResourceType, name string) bool {
 
 func TestResponsesAreRedactedByACLs(t *testing.T) {
 	var responses struct {
-		Logs    private.DescribeLogsResponse
-		Cluster private.Cluster
-		Group   private.Group
+		Logs    kctlmsg.DescribeLogsResponse
+		Cluster kctlmsg.Cluster
+		Group   kctlmsg.Group
 	}
 	l := &responses.Logs
 	for _, topic := range []string{"public", "salaries"} {
-		l.Logs = append(l.Logs, private.LogProblem{Topic: topic, Kind: private.LogCorrupt, Reason: "/data/" + topic + "-0"})
-		l.UnknownPolicy = append(l.UnknownPolicy, private.UnknownPolicy{Topic: topic})
-		l.Hanging = append(l.Hanging, private.OpenTxn{Topic: topic})
-		l.Settings = append(l.Settings, private.LegacySetting{Resource: "topic " + topic})
-		responses.Group.Partitions = append(responses.Group.Partitions, private.GroupLag{Topic: topic})
+		l.Logs = append(l.Logs, kctlmsg.LogProblem{Topic: topic, Kind: kctlmsg.LogCorrupt, Reason: "/data/" + topic + "-0"})
+		l.UnknownPolicy = append(l.UnknownPolicy, kctlmsg.UnknownPolicy{Topic: topic})
+		l.Hanging = append(l.Hanging, kctlmsg.OpenTxn{Topic: topic})
+		l.Settings = append(l.Settings, kctlmsg.LegacySetting{Resource: "topic " + topic})
+		responses.Group.Partitions = append(responses.Group.Partitions, kctlmsg.GroupLag{Topic: topic})
 	}
-	l.Hanging = append(l.Hanging, private.OpenTxn{Topic: "unread-salaries"})
-	l.Settings = append(l.Settings, private.LegacySetting{Resource: "broker 1", Reason: "salaries"})
-	l.Security = &private.SecurityFacts{}
-	responses.Cluster.Brokers = []private.Broker{{LeaderlessTopics: []string{"public", "salaries"}}}
-	responses.Group.Rebalances = []private.Rebalance{{Reason: "subscribed to salaries"}}
+	l.Hanging = append(l.Hanging, kctlmsg.OpenTxn{Topic: "unread-salaries"})
+	l.Settings = append(l.Settings, kctlmsg.LegacySetting{Resource: "broker 1", Reason: "salaries"})
+	l.Security = &kctlmsg.SecurityFacts{}
+	responses.Cluster.Brokers = []kctlmsg.Broker{{LeaderlessTopics: []string{"public", "salaries"}}}
+	responses.Group.Rebalances = []kctlmsg.Rebalance{{Reason: "subscribed to salaries"}}
 
 	who := denyListCaller{"salaries": acl.All, "unread-salaries": acl.Read, acl.ClusterName: acl.DescribeConfigs}
 	hideLogs(l, who)
@@ -55,7 +55,7 @@ func TestResponsesAreRedactedByACLs(t *testing.T) {
 	if l.Security != nil {
 		t.Error("the security settings show without DescribeConfigs")
 	}
-	if len(l.Logs) != 2 || l.Logs[1].Kind != private.LogCorrupt || len(l.Hanging) != 3 {
+	if len(l.Logs) != 2 || l.Logs[1].Kind != kctlmsg.LogCorrupt || len(l.Hanging) != 3 {
 		t.Errorf("a problem is lost: %+v", l)
 	}
 }

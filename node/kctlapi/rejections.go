@@ -13,17 +13,17 @@ import (
 )
 
 // describeRejections lists all the streaks, but with details only where the caller may see them.
-func describeRejections(streaks []refusal.Streak, who caller) (out []private.ErrorStreak) {
+func describeRejections(streaks []errorstats.Streak, who caller) (out []kctlmsg.ErrorStreak) {
 	for _, s := range streaks {
-		bare := private.ErrorStreak{
-			Request: s.Request, Error: s.Error, ByCluster: s.Class.IsClusterFault(), BeforeLogin: s.Request == refusal.Connect,
+		bare := kctlmsg.ErrorStreak{
+			Request: s.Request, Error: s.Error, ByCluster: s.Class.IsClusterFault(), BeforeLogin: s.Request == errorstats.Connect,
 			Various: s.Various, Current: s.Current, Count: s.Count, ForMs: s.For.Milliseconds(), AgoMs: s.Ago.Milliseconds(),
 			Handshake: s.Handshake, Fencing: s.IsFencing(),
 		}
 		r := bare
 		r.Reason, r.Topic, r.Group, r.TxnID, r.Name = s.Reason, s.Topic, s.Group, s.TxnID, s.Name
 		if s.BatchTooLarge {
-			r.Cause = private.CauseBatchTooLarge
+			r.Cause = kctlmsg.CauseBatchTooLarge
 		}
 		for _, c := range s.Clients {
 			r.Clients = append(r.Clients, describeClient(c))
@@ -39,10 +39,10 @@ func describeRejections(streaks []refusal.Streak, who caller) (out []private.Err
 }
 
 // describeDenials lists the denials whose names the caller may see.
-func describeDenials(denials []refusal.Denial, who caller) (out []private.ErrorStreak) {
+func describeDenials(denials []errorstats.Denial, who caller) (out []kctlmsg.ErrorStreak) {
 	for _, d := range denials {
-		r := private.ErrorStreak{
-			Request: d.Request, Count: d.Count, AgoMs: d.Ago.Milliseconds(), Clients: []private.Client{describeClient(d.Caller)},
+		r := kctlmsg.ErrorStreak{
+			Request: d.Request, Count: d.Count, AgoMs: d.Ago.Milliseconds(), Clients: []kctlmsg.Client{describeClient(d.Caller)},
 		}
 		addPermission(&r, d.Permission)
 		if maySeeRejection(who, r) {
@@ -54,11 +54,11 @@ func describeDenials(denials []refusal.Denial, who caller) (out []private.ErrorS
 
 // addPermission adds the permission that was denied, if any, and the name of its resource, which
 // the response may have omitted.
-func addPermission(r *private.ErrorStreak, p refusal.Permission) {
+func addPermission(r *kctlmsg.ErrorStreak, p errorstats.Permission) {
 	if p.Operation == 0 {
 		return
 	}
-	r.Lacks = &private.Permission{Operation: p.Operation, ResourceType: p.ResourceType, DenyACL: p.DenyACL}
+	r.Lacks = &kctlmsg.Permission{Operation: p.Operation, ResourceType: p.ResourceType, DenyACL: p.DenyACL}
 	switch acl.ResourceType(p.ResourceType) {
 	case acl.Topic:
 		r.Topic = p.Resource
@@ -71,7 +71,7 @@ func addPermission(r *private.ErrorStreak, p refusal.Permission) {
 	}
 }
 
-func maySeeRejection(who caller, r private.ErrorStreak) bool {
+func maySeeRejection(who caller, r kctlmsg.ErrorStreak) bool {
 	if r.NeedsSettings() {
 		return who.May(acl.DescribeConfigs, acl.Cluster, acl.ClusterName)
 	}
@@ -79,19 +79,19 @@ func maySeeRejection(who caller, r private.ErrorStreak) bool {
 	return sees(acl.Topic, r.Topic) && sees(acl.Group, r.Group) && sees(acl.TransactionalID, r.TxnID)
 }
 
-func describeClient(c refusal.Caller) private.Client {
-	out := private.Client{ClientID: c.ClientID, User: c.Principal}
+func describeClient(c errorstats.Caller) kctlmsg.Client {
+	out := kctlmsg.Client{ClientID: c.ClientID, User: c.Principal}
 	if c.Host.IsValid() {
 		out.Host = c.Host.String()
 	}
 	return out
 }
 
-func (h *Handlers) describeWriters(_ context.Context, c *protocol.Call, q private.ProducerStatsRequest) private.ProducerStatsResponse {
+func (h *Handlers) describeWriters(_ context.Context, c *protocol.Call, q kctlmsg.ProducerStatsRequest) kctlmsg.ProducerStatsResponse {
 	who := h.o.Authorizer.Caller(c)
 	names := visibleTopics(h.o.Set.Image(), q.Topics, who)
 	writers, partial := h.o.ErrorStats.Producers(func(id uuid.UUID) bool { return names[id] != "" })
-	out, now := private.ProducerStatsResponse{Partial: partial, OwnOnly: !who.Sees(acl.Cluster, acl.ClusterName)}, h.o.Wall()
+	out, now := kctlmsg.ProducerStatsResponse{Partial: partial, OwnOnly: !who.Sees(acl.Cluster, acl.ClusterName)}, h.o.Wall()
 	ago := func(t time.Time) int64 {
 		if t.IsZero() {
 			return -1
@@ -106,7 +106,7 @@ func (h *Handlers) describeWriters(_ context.Context, c *protocol.Call, q privat
 		if !w.LastWrite.IsZero() {
 			acks = new(w.Acks)
 		}
-		out.Producers = append(out.Producers, private.ProducerStats{
+		out.Producers = append(out.Producers, kctlmsg.ProducerStats{
 			Client: describeClient(w.Caller), Topic: names[w.Topic], Records: w.Records, Bytes: w.Bytes,
 			RecordRate: w.RecordRate, ByteRate: w.ByteRate, WroteAgoMs: ago(w.LastWrite),
 			ErrorCount: w.ErrorCount, ErrorAgoMs: ago(w.LastErrorAt), Error: w.Error,

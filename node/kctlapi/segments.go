@@ -20,7 +20,7 @@ const (
 	maxLargestTopics = 20
 )
 
-func (h *Handlers) describeSegments(ctx context.Context, c *protocol.Call, q private.SegmentsRequest) private.Segments {
+func (h *Handlers) describeSegments(ctx context.Context, c *protocol.Call, q kctlmsg.SegmentsRequest) kctlmsg.Segments {
 	who := h.o.Authorizer.Caller(c)
 	var logs []*commitlog.Log
 	if len(q.Dirs) > 0 {
@@ -32,7 +32,7 @@ func (h *Handlers) describeSegments(ctx context.Context, c *protocol.Call, q pri
 			}
 		}
 	}
-	a, count := private.Segments{Logs: []private.LogSegments{}}, 0
+	a, count := kctlmsg.Segments{Logs: []kctlmsg.LogSegments{}}, 0
 	for _, l := range logs {
 		ends, sizes, idle, err := commitlog.StartState(l).SegmentStats()
 		count += len(ends)
@@ -42,7 +42,7 @@ func (h *Handlers) describeSegments(ctx context.Context, c *protocol.Call, q pri
 			continue
 		}
 		tp := l.TopicPartition()
-		one := private.LogSegments{Topic: tp.Topic, Partition: tp.Partition, Ends: ends, Sizes: sizes, IdleMs: idle}
+		one := kctlmsg.LogSegments{Topic: tp.Topic, Partition: tp.Partition, Ends: ends, Sizes: sizes, IdleMs: idle}
 		if len(q.Dirs) > 0 {
 			one.RetentionBytes = l.Config().RetentionBytes
 		}

@@ -21,11 +21,11 @@ func (h *Handlers) sortedStrays() []replica.Stray {
 // isProtected reports whether a stray does not expire, so that a plain prune leaves it too.
 func isProtected(s replica.Stray) bool { return s.HasKeepFile || s.RebuildIndex > 0 }
 
-func (h *Handlers) sumStrays() (sums []private.StrayLogSummary) {
+func (h *Handlers) sumStrays() (sums []kctlmsg.StrayLogSummary) {
 	for _, s := range h.sortedStrays() {
 		left := s.ExpiresIn.Milliseconds()
 		if n := len(sums); n == 0 || sums[n-1].Topic != s.Topic || sums[n-1].Reason != s.Reason {
-			sums = append(sums, private.StrayLogSummary{
+			sums = append(sums, kctlmsg.StrayLogSummary{
 				Topic: s.Topic, Reason: s.Reason, Kept: isProtected(s), ExpiresInMs: left, Path: absolute(s.Path),
 				UntilRebuilt: isProtected(s) && !s.HasKeepFile,
 			})
@@ -39,7 +39,7 @@ func (h *Handlers) sumStrays() (sums []private.StrayLogSummary) {
 
 // pruneStrayLogs deletes stray logs. It deletes only paths that it lists itself, so a request
 // cannot name any other path. A path that is no longer a stray log is not an error.
-func (h *Handlers) pruneStrayLogs(_ context.Context, q private.PruneRequest) (a private.PruneResponse) {
+func (h *Handlers) pruneStrayLogs(_ context.Context, q kctlmsg.PruneRequest) (a kctlmsg.PruneResponse) {
 	for _, s := range h.sortedStrays() {
 		var err error
 		switch {
@@ -55,7 +55,7 @@ func (h *Handlers) pruneStrayLogs(_ context.Context, q private.PruneRequest) (a 
 			a.Failure = broker.KctlFailure(err)
 			return a
 		}
-		a.Strays = append(a.Strays, private.StrayLog{
+		a.Strays = append(a.Strays, kctlmsg.StrayLog{
 			Path: s.Path, Topic: s.Topic, Partition: s.Partition, Bytes: s.Bytes, Reason: s.Reason, Kept: isProtected(s),
 		})
 	}

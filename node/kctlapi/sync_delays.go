@@ -40,7 +40,7 @@ type overduePeriod struct {
 
 // observe sets Directory.Syncs. A spell begins anew while the broker mostly copies a backlog,
 // since that takes as long as it takes, and fills any disk that is slower than the network.
-func (s *syncDelays) observe(r syncReading, dirs []private.LogDir) {
+func (s *syncDelays) observe(r syncReading, dirs []kctlmsg.LogDir) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	catchingUp := 2*(r.backlog-s.last.backlog) > max(0, r.written-s.last.written)
@@ -49,7 +49,7 @@ func (s *syncDelays) observe(r syncReading, dirs []private.LogDir) {
 	}
 	behind := map[string]overduePeriod{}
 	for i, d := range dirs {
-		dirs[i].Syncs = &private.SyncDelay{}
+		dirs[i].Syncs = &kctlmsg.SyncDelay{}
 		if r.overdue[d.Path] < syncGrace {
 			continue
 		}
@@ -59,7 +59,7 @@ func (s *syncDelays) observe(r syncReading, dirs []private.LogDir) {
 			period = overduePeriod{r.at, r.at.Sub(s.catchUpAt) <= r.overdue[d.Path]+syncGrace}
 		}
 		behind[d.Path] = period
-		dirs[i].Syncs = &private.SyncDelay{
+		dirs[i].Syncs = &kctlmsg.SyncDelay{
 			OverdueMs: r.overdue[d.Path].Milliseconds(), ForMs: max(0, r.at.Sub(period.since).Milliseconds()),
 			AfterCopy: period.afterCatchUp,
 		}

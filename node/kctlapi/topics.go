@@ -21,9 +21,9 @@ import (
 const lastWriteBudget = 2 * time.Second
 
 // topicReports holds the entries of a DescribeTopics response by topic name.
-type topicReports map[string]*private.Topic
+type topicReports map[string]*kctlmsg.Topic
 
-func (h *Handlers) describeTopics(ctx context.Context, c *protocol.Call, q private.TopicsRequest) (a private.Topics) {
+func (h *Handlers) describeTopics(ctx context.Context, c *protocol.Call, q kctlmsg.TopicsRequest) (a kctlmsg.Topics) {
 	ctx, cancel := context.WithTimeout(ctx, lastWriteBudget)
 	defer cancel()
 	who, im := h.o.Authorizer.Caller(c), h.o.Set.Image()
@@ -55,8 +55,8 @@ func (h *Handlers) describeTopics(ctx context.Context, c *protocol.Call, q priva
 
 // describeLedLogs describes the partitions of a topic that this broker leads. With lastWrite, it
 // omits a partition whose write time it cannot read before ctx ends.
-func (h *Handlers) describeLedLogs(ctx context.Context, t *metadata.Topic, lastWrite bool) *private.Topic {
-	r := &private.Topic{Name: t.Name, Sizes: map[int32]int64{}}
+func (h *Handlers) describeLedLogs(ctx context.Context, t *metadata.Topic, lastWrite bool) *kctlmsg.Topic {
+	r := &kctlmsg.Topic{Name: t.Name, Sizes: map[int32]int64{}}
 	for i := range t.Partitions {
 		if t.Partitions[i].Leader != h.o.ID {
 			continue
@@ -111,7 +111,7 @@ func (reports topicReports) addGroup(g *group.Group, named bool) {
 		if !named {
 			continue
 		}
-		entry := private.TopicGroup{Group: g.ID(), Type: g.Type().String()}
+		entry := kctlmsg.TopicGroup{Group: g.ID(), Type: g.Type().String()}
 		if g.Subscribed(topic) {
 			entry.Members = g.MemberCount()
 		}

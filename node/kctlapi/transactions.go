@@ -12,7 +12,7 @@ import (
 // hangingTransactions searches the partitions that this broker leads. A client could do that with
 // Kafka's requests, but it would need Read on every topic, and a transactional id that its ACLs hide
 // would seem unknown. searched is false if this broker could not get current metadata.
-func (h *Handlers) hangingTransactions(ctx context.Context) (found []private.OpenTxn, searched bool) {
+func (h *Handlers) hangingTransactions(ctx context.Context) (found []kctlmsg.OpenTxn, searched bool) {
 	open := h.openTransactions()
 	if found = filterHanging(h.o.Quorum.Image(), open); len(found) == 0 {
 		return nil, true
@@ -26,7 +26,7 @@ func (h *Handlers) hangingTransactions(ctx context.Context) (found []private.Ope
 	return health.StillHanging(h.openTransactions(), found), true // without those that ended meanwhile
 }
 
-func (h *Handlers) openTransactions() (open []private.OpenTxn) {
+func (h *Handlers) openTransactions() (open []kctlmsg.OpenTxn) {
 	for t := range h.o.Set.Image().Topics() {
 		for i := range t.Partitions {
 			if t.Partitions[i].Leader != h.o.ID || t.Partitions[i].Ingest.SourceOwnsLog() {
@@ -42,7 +42,7 @@ func (h *Handlers) openTransactions() (open []private.OpenTxn) {
 			producers, _ := p.Producers() // none if the leadership has just moved
 			for _, s := range producers {
 				if s.TxnFirst >= 0 {
-					open = append(open, private.OpenTxn{
+					open = append(open, kctlmsg.OpenTxn{
 						Topic: t.Name, Partition: int32(i), ProducerID: s.ID, Epoch: s.Epoch, Start: s.TxnFirst,
 					})
 				}
@@ -54,6 +54,6 @@ func (h *Handlers) openTransactions() (open []private.OpenTxn) {
 
 // filterHanging returns those of the open transactions that are hanging according to the metadata
 // image.
-func filterHanging(im *metadata.Image, open []private.OpenTxn) []private.OpenTxn {
-	return slices.DeleteFunc(health.WithCoordinatorState(im, open), func(t private.OpenTxn) bool { return !health.IsHanging(t) })
+func filterHanging(im *metadata.Image, open []kctlmsg.OpenTxn) []kctlmsg.OpenTxn {
+	return slices.DeleteFunc(health.WithCoordinatorState(im, open), func(t kctlmsg.OpenTxn) bool { return !health.IsHanging(t) })
 }

@@ -26,7 +26,7 @@ const (
 )
 
 // fileName matches a segment, named by its first offset, and a snapshot, named by its end offset and epoch.
-var fileName = pattern.New(`^(\d{20})(\.log|-\d{10}\.checkpoint)$`)
+var fileName = lazyregexp.New(`^(\d{20})(\.log|-\d{10}\.checkpoint)$`)
 
 // Read replays the newest snapshot in dir and the log after it.
 func Read(fsys vfs.FS, dir string) (*State, error) {

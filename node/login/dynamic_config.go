@@ -1,4 +1,4 @@
-package login
+package authn
 
 import (
 	"context"
@@ -15,7 +15,7 @@ import (
 
 // placeholder matches a reference to one of Kafka's config providers. If it stayed unresolved, its
 // text would serve as a password.
-var placeholder = pattern.New(`\$\{[\w.-]+:[^}]*\}`)
+var placeholder = lazyregexp.New(`\$\{[\w.-]+:[^}]*\}`)
 
 // securitySettings selects the TLS and SASL settings from a broker's dynamic settings.
 func securitySettings(dynamic map[string]string) map[string]string {

@@ -1,4 +1,4 @@
-package login_test
+package authn_test
 
 import (
 	"fmt"

@@ -1,4 +1,4 @@
-package login_test
+package authn_test
 
 import (
 	"cmp"
@@ -51,8 +51,8 @@ type broker struct {
 	log, auditor string // paths
 }
 
-func load(sets ...string) (*settings.Loaded, error) {
-	return settings.Load(settings.Options{Sets: append([]string{
+func load(sets ...string) (*configload.Loaded, error) {
+	return configload.Load(configload.Options{Sets: append([]string{
 		"listeners=PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0,SASL_SSL://127.0.0.1:0", "karst.http.addr=",
 		"ssl.keystore.key=" + server.KeyPEM, "ssl.keystore.certificate.chain=" + server.CertPEM,
 		"ssl.truststore.certificates=" + ca.CertPEM,

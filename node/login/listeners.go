@@ -1,5 +1,5 @@
-// Package login turns the ssl.* and sasl.* settings into the security of each listener, and keeps it up to date.
-package login
+// Package authn turns the ssl.* and sasl.* settings into the security of each listener, and keeps it up to date.
+package authn
 
 import (
 	"context"
@@ -34,7 +34,7 @@ type Options struct {
 	HTTPSPort *HTTPSPort // nil: none was opened before
 	Audit     *audit.Logger
 	Logger    *slog.Logger
-	Failures  *failing.Tracker
+	Failures  *taskhealth.Tracker
 	Registry  prometheus.Registerer
 
 	Revocations func() Revocations // returns the newest metadata

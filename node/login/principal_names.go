@@ -1,4 +1,4 @@
-package login
+package authn
 
 import (
 	"fmt"
@@ -20,7 +20,7 @@ import (
 // assigns that claim, and this is how programs move from passwords to OAuth, here as in Kafka.
 
 // distinguishedName matches the principal of a certificate that no rule has mapped.
-var distinguishedName = pattern.New(`^User:(CN|OU|O|L|ST|C|DC|UID|STREET|[0-9]+(\.[0-9]+)+)=`)
+var distinguishedName = lazyregexp.New(`^User:(CN|OU|O|L|ST|C|DC|UID|STREET|[0-9]+(\.[0-9]+)+)=`)
 
 // nameCheck returns the sasl.Bearer.CheckName of a listener.
 func (ls *Listeners) nameCheck(o config.OAuth) func(principal string) error {

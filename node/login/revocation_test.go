@@ -1,4 +1,4 @@
-package login_test
+package authn_test
 
 import (
 	"encoding/base64"
@@ -45,7 +45,7 @@ func (b *broker) newToken(p *peer) (*kmsg.CreateDelegationTokenResponse, sasl.Me
 	}.AsSha512Mechanism()
 }
 
-func (b *broker) revoke(q private.RevokeRequest, opts ...kgo.Opt) error {
+func (b *broker) revoke(q kctlmsg.RevokeRequest, opts ...kgo.Opt) error {
 	listener := "PLAINTEXT"
 	if len(opts) > 0 {
 		listener = "SASL_PLAINTEXT"
@@ -58,10 +58,10 @@ func (b *broker) revoke(q private.RevokeRequest, opts ...kgo.Opt) error {
 // A deletion or revocation ends every kind of login and its tokens; older bearer tokens stay out.
 func TestRevocationEndsSessionsOfEveryMechanism(t *testing.T) {
 	for name, end := range map[string]func(*broker) error{
-		"revoke": func(b *broker) error { return b.revoke(private.RevokeRequest{Principal: "User:alice"}) },
-		"delete": func(b *broker) error { return b.revoke(private.RevokeRequest{Principal: "User:alice", Delete: true}) },
+		"revoke": func(b *broker) error { return b.revoke(kctlmsg.RevokeRequest{Principal: "User:alice"}) },
+		"delete": func(b *broker) error { return b.revoke(kctlmsg.RevokeRequest{Principal: "User:alice", Delete: true}) },
 		"delete oneself": func(b *broker) error {
-			return b.revoke(private.RevokeRequest{Principal: "User:alice", Delete: true}, kgo.SASL(alice))
+			return b.revoke(kctlmsg.RevokeRequest{Principal: "User:alice", Delete: true}, kgo.SASL(alice))
 		},
 		"Kafka's request": func(b *broker) (err error) {
 			adm := kadm.NewClient(b.client("SASL_PLAINTEXT", kgo.SASL(alice)))
@@ -108,7 +108,7 @@ func TestRevocationEndsSessionsOfEveryMechanism(t *testing.T) {
 			if len(left) != 1 || left[0].Owner.Name != "bob" {
 				t.Errorf("tokens left: %v", left)
 			}
-			b.expect("undo", b.revoke(private.RevokeRequest{Principal: "User:alice", Undo: true}), nil)
+			b.expect("undo", b.revoke(kctlmsg.RevokeRequest{Principal: "User:alice", Undo: true}), nil)
 			b.expect("the old bearer token after --undo", tryAuth(bearer), nil)
 		})
 	}
@@ -123,7 +123,7 @@ func TestRevocationEndsWaitingFetch(t *testing.T) {
 		{Topic: "t", Partitions: []kmsg.FetchRequestTopicPartition{{PartitionMaxBytes: 1 << 20}}},
 	}
 	certstest.Must(p.Write(kmsg.NewRequestFormatter().AppendRequest(nil, fetch, 1)))
-	b.expect("revoke", b.revoke(private.RevokeRequest{Principal: "User:alice"}), nil)
+	b.expect("revoke", b.revoke(kctlmsg.RevokeRequest{Principal: "User:alice"}), nil)
 	if _, err := io.Copy(io.Discard, p); errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Error("the connection stays open")
 	}
@@ -153,8 +153,8 @@ func TestAdminCanExpireAnyTokenButNotCreateOneForDeletedUser(t *testing.T) {
 	b.expect("the token's connection", p.metadata(), errClosed)
 	b.logged(`"allowed":true,"principal":"User:root".*"resource":"` + created.TokenID + `","detail":"expire"`)
 
-	gone := private.RevokeRequest{Principal: "User:alice", Delete: true}
-	if err := b.revoke(gone, kgo.SASL(password("bob", "canary"))); !errors.As(err, new(*private.DeniedError)) {
+	gone := kctlmsg.RevokeRequest{Principal: "User:alice", Delete: true}
+	if err := b.revoke(gone, kgo.SASL(password("bob", "canary"))); !errors.As(err, new(*kctlmsg.DeniedError)) {
 		t.Errorf("a stranger deletes a user: %v", err)
 	}
 	b.expect("delete", b.revoke(gone), nil)

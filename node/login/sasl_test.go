@@ -1,4 +1,4 @@
-package login_test
+package authn_test
 
 import (
 	"encoding/base64"
@@ -156,7 +156,7 @@ func TestMissingJAASFileIsAnErrorOnlyIfNeeded(t *testing.T) {
 		}
 		var log strings.Builder
 		b, logger := certstest.Must(load(all...)).Broker, slog.New(slog.NewTextHandler(&log, nil))
-		ls, err := login.Open(b, b, login.Options{Logger: logger, Certs: certs.NewWatcher(logger, nil)})
+		ls, err := authn.Open(b, b, authn.Options{Logger: logger, Certs: certs.NewWatcher(logger, nil)})
 		if err == nil {
 			err = ls.Close()
 		}
@@ -333,7 +333,7 @@ func TestInvalidDynamicSettingsFailStartup(t *testing.T) {
 	const listener = "listeners=SASL_PLAINTEXT://127.0.0.1:0"
 	static, changed := certstest.Must(load(listener, users)).Broker, certstest.Must(load(listener)).Broker
 	changed.Security["SASL_PLAINTEXT"].SASL.Mechanisms[0].JAAS = "broken"
-	if _, err := login.Open(static, changed, login.Options{}); !strings.Contains(fmt.Sprint(err), "listener's dynamic settings") {
+	if _, err := authn.Open(static, changed, authn.Options{}); !strings.Contains(fmt.Sprint(err), "listener's dynamic settings") {
 		t.Error(err)
 	}
 }

@@ -1,4 +1,4 @@
-package login
+package authn
 
 import (
 	"strings"
@@ -36,11 +36,11 @@ func (ls *Listeners) AuthMethodsFor(principal string) []string {
 	}
 	kinds := []string{}
 	for kind, possible := range map[string]bool{
-		private.AuthByPassword:    ls.o.Revocations().HasUser(principal),
-		private.AuthByJAAS:        ls.HasUser(strings.TrimPrefix(principal, "User:")),
-		private.AuthNone:          principal == protocol.Anonymous,
-		private.AuthByCertificate: certificate,
-		private.AuthByOAuth:       token,
+		kctlmsg.AuthByPassword:    ls.o.Revocations().HasUser(principal),
+		kctlmsg.AuthByJAAS:        ls.HasUser(strings.TrimPrefix(principal, "User:")),
+		kctlmsg.AuthNone:          principal == protocol.Anonymous,
+		kctlmsg.AuthByCertificate: certificate,
+		kctlmsg.AuthByOAuth:       token,
 	} {
 		if possible {
 			kinds = append(kinds, kind)

@@ -1,4 +1,4 @@
-package member
+package clusterjoin
 
 import (
 	"context"
@@ -55,13 +55,13 @@ func (a *admittedAddresses) put(id metadata.BrokerID, addr string) {
 
 // serveBootstrap handles another broker's request that this broker agree to form a new cluster with it.
 func (m *Member) serveBootstrap(c *protocol.Call, q *wire.PbForm) {
-	p := forming.Promise{ClusterID: toID(q.ClusterId), Initiator: toID(q.From)}
+	p := bootstrap.Promise{ClusterID: toID(q.ClusterId), Initiator: toID(q.From)}
 	for _, m := range q.Members {
-		p.Members = append(p.Members, forming.Candidate{Directory: toID(m.Directory), Node: metadata.BrokerID(m.Node), Addr: m.Addr})
+		p.Members = append(p.Members, bootstrap.Candidate{Directory: toID(m.Directory), Node: metadata.BrokerID(m.Node), Addr: m.Addr})
 	}
 	a := &wire.PbFormed{Rack: m.o.Config.Rack}
 	err := m.bootstrapper.HandlePromiseRequest(p)
-	if promised, ok := errors.AsType[*forming.AlreadyPromisedError](err); ok {
+	if promised, ok := errors.AsType[*bootstrap.AlreadyPromisedError](err); ok {
 		a.Promised = fromID(promised.ClusterID)
 	}
 	if err != nil {
@@ -127,7 +127,7 @@ func (m *Member) decideJoin(ctx context.Context, q *wire.PbJoin, a *wire.PbJoine
 	}
 	a.Wait = ""
 	id, err := m.admitBroker(ctx, q)
-	var rejected *forming.RejectedError
+	var rejected *bootstrap.RejectedError
 	switch {
 	case errors.As(err, &rejected):
 		a.Refused = rejected.Reason
@@ -138,14 +138,14 @@ func (m *Member) decideJoin(ctx context.Context, q *wire.PbJoin, a *wire.PbJoine
 }
 
 // admitBroker gives a joining broker its id and, once that broker is ready, starts replicating the
-// metadata log to it. A *forming.RejectedError is final; other errors may be retried.
+// metadata log to it. A *bootstrap.RejectedError is final; other errors may be retried.
 func (m *Member) admitBroker(ctx context.Context, q *wire.PbJoin) (metadata.BrokerID, error) {
 	if err := m.quorum.Load().Barrier(ctx); err != nil {
 		return metadata.NoBroker, err
 	}
 	directory, want := toID(q.Directory), metadata.BrokerID(q.Node)
 	if directory.IsZero() || want < metadata.NoBroker {
-		return metadata.NoBroker, &forming.RejectedError{Reason: "the join request has no directory id or an invalid broker id"}
+		return metadata.NoBroker, &bootstrap.RejectedError{Reason: "the join request has no directory id or an invalid broker id"}
 	}
 	if want == metadata.NoBroker {
 		if err := rejectTakenAddress(m.quorum.Load().Image(), q.Addr); err != nil {
@@ -181,7 +181,7 @@ func (m *Member) isAbandoned(id metadata.BrokerID, addr string) bool {
 func rejectTakenAddress(im *metadata.Image, addr string) error {
 	for _, b := range im.Brokers() {
 		if b.ClusterAddr == addr {
-			return &forming.RejectedError{Reason: fmt.Sprintf("this broker has no data and no id, but uses the same "+
+			return &bootstrap.RejectedError{Reason: fmt.Sprintf("this broker has no data and no id, but uses the same "+
 				"address as broker %d (%s); set node.id=%[1]d to replace that broker and copy its replicas, or set "+
 				"an unused node.id to join as a new broker", b.ID, addr)}
 		}
@@ -192,14 +192,14 @@ func rejectTakenAddress(im *metadata.Image, addr string) error {
 // checkIDReuse handles a new data directory that asks for the id of an unfenced broker. It refuses if
 // that broker responds, and otherwise returns a retriable error.
 func (m *Member) checkIDReuse(ctx context.Context, b *metadata.Broker, from string) error {
-	conn, peer, err := m.transport.DialAddr(ctx, b.ClusterAddr, link.KafkaStream)
+	conn, peer, err := m.transport.DialAddr(ctx, b.ClusterAddr, transport.KafkaStream)
 	if err != nil {
 		return fmt.Errorf("broker %d at %s is not confirmed dead yet, so its id cannot be reused", b.ID, b.ClusterAddr)
 	}
 	_ = conn.Close()
 	asker := from == b.ClusterAddr && peer.Incarnation != b.Incarnation // a broker that rejoins has its id already
 	if b.ID == m.self.Load().Broker || peer.Broker == b.ID && !asker {
-		return &forming.RejectedError{Reason: fmt.Sprintf("broker %d at %s is alive; start this broker with a "+
+		return &bootstrap.RejectedError{Reason: fmt.Sprintf("broker %d at %s is alive; start this broker with a "+
 			"different --id, or without --id", b.ID, b.ClusterAddr)}
 	}
 	return fmt.Errorf("broker %d at %s is not confirmed dead yet, so its id cannot be reused", b.ID, b.ClusterAddr)
@@ -223,11 +223,11 @@ func (m *Member) addServer(ctx context.Context, id metadata.BrokerID, server str
 	return m.quorum.Load().AddNonvoter(ctx, server, index)
 }
 
-// peers calls other brokers for package forming.
+// peers calls other brokers for package bootstrap.
 type peers struct{ m *Member }
 
-// RequestPromise implements forming.Peers.
-func (p peers) RequestPromise(ctx context.Context, addr string, promise forming.Promise) (string, error) {
+// RequestPromise implements bootstrap.Peers.
+func (p peers) RequestPromise(ctx context.Context, addr string, promise bootstrap.Promise) (string, error) {
 	q := &wire.PbForm{ClusterId: fromID(promise.ClusterID), From: fromID(promise.Initiator)}
 	for _, c := range promise.Members {
 		q.Members = append(q.Members, &wire.PbCandidate{Directory: fromID(c.Directory), Node: int32(c.Node), Addr: c.Addr})
@@ -237,20 +237,20 @@ func (p peers) RequestPromise(ctx context.Context, addr string, promise forming.
 	case err != nil:
 		return "", err
 	case len(a.Promised) > 0:
-		return "", &forming.AlreadyPromisedError{Addr: addr, ClusterID: toID(a.Promised)}
+		return "", &bootstrap.AlreadyPromisedError{Addr: addr, ClusterID: toID(a.Promised)}
 	case a.Refused != "":
-		return "", &forming.RejectedError{Reason: a.Refused}
+		return "", &bootstrap.RejectedError{Reason: a.Refused}
 	}
 	return a.Rack, nil
 }
 
-// Join implements forming.Peers.
-func (p peers) Join(ctx context.Context, addr string, q forming.JoinRequest) (forming.JoinResponse, error) {
+// Join implements bootstrap.Peers.
+func (p peers) Join(ctx context.Context, addr string, q bootstrap.JoinRequest) (bootstrap.JoinResponse, error) {
 	a, err := wire.JoinCluster.CallAddr(ctx, p.m.transport, addr, &wire.PbJoin{Directory: fromID(q.Directory), Node: int32(q.Node), Addr: q.Addr, Admit: q.Admit})
 	if err != nil {
-		return forming.JoinResponse{}, err
+		return bootstrap.JoinResponse{}, err
 	}
-	return forming.JoinResponse{
+	return bootstrap.JoinResponse{
 		Directory: toID(a.Directory), ClusterID: toID(a.ClusterId), Promise: toID(a.Promise), Node: metadata.BrokerID(a.Node),
 		Leader: a.Leader, Wait: a.Wait, Rejection: a.Refused,
 	}, nil

@@ -1,4 +1,4 @@
-package member
+package clusterjoin
 
 import (
 	"errors"
@@ -27,7 +27,7 @@ func (m *Member) listenCluster() (net.Listener, error) {
 	if !c.Cluster.FromVoters {
 		return vnet.ListenAll(m.o.Net, c.Cluster.ClusterAddr, extraHosts)
 	}
-	record, err := forming.Open(m.o.FS, c.Data)
+	record, err := bootstrap.Open(m.o.FS, c.Data)
 	if err != nil {
 		return nil, err
 	}
@@ -48,7 +48,7 @@ func (m *Member) listenCluster() (net.Listener, error) {
 	}
 	if bound := l.Addr().(*net.TCPAddr).Port; bound != record.ClusterPort {
 		record.FromVoters, record.ClusterPort = true, bound
-		if err := forming.Save(m.o.FS, c.Data, record); err != nil {
+		if err := bootstrap.Save(m.o.FS, c.Data, record); err != nil {
 			return nil, errors.Join(err, l.Close())
 		}
 	}
@@ -63,22 +63,22 @@ func (m *Member) openTransport() error {
 		return fmt.Errorf("cluster port: %w", err)
 	}
 	err = func() (err error) {
-		if m.addr, err = settings.LocalHost().AdvertisedCluster(t, m.listener.Addr().(*net.TCPAddr)); err != nil {
+		if m.addr, err = configload.LocalHost().AdvertisedCluster(t, m.listener.Addr().(*net.TCPAddr)); err != nil {
 			return err
 		}
 		secure, err := m.openTLS()
 		if err != nil {
 			return err
 		}
-		m.transport = link.New(link.Options{
+		m.transport = transport.New(transport.Options{
 			Net:      m.o.Net,
 			Listener: m.listener, TLS: secure, AllowPlain: t.TLS == config.TLSAllow, Logger: m.o.Logger, Registry: m.o.Registry,
-			Identity: func() link.Identity { return m.hello() }, Check: func(peer link.Identity, _ byte) error { return m.checkPeer(peer) },
+			Identity: func() transport.Identity { return m.hello() }, Check: func(peer transport.Identity, _ byte) error { return m.checkPeer(peer) },
 			Addr: func(id metadata.BrokerID) (string, bool) { return m.addrOf(id) }, Locate: m.gossipIPOf, Preauth: m.o.Preauth,
 		})
 		m.joinServer, err = protocol.NewServer(protocol.ServerOptions{
 			APIs:      []protocol.API{wire.FormCluster.Route(m.serveBootstrap), wire.JoinCluster.Route(m.serveJoin)},
-			Listeners: []protocol.ListenerOptions{{Name: "JOIN", Listener: m.transport.Listener(link.JoinStream), Unlimited: true}},
+			Listeners: []protocol.ListenerOptions{{Name: "JOIN", Listener: m.transport.Listener(transport.JoinStream), Unlimited: true}},
 			Internal:  true, MaxFrameBytes: 1 << 20, MemoryBudget: 8 << 20, ClusterID: func() string { return "" }, Logger: m.o.Logger,
 		})
 		return err
@@ -90,7 +90,7 @@ func (m *Member) openTransport() error {
 }
 
 // hello returns this process's current identity.
-func (m *Member) hello() link.Identity {
+func (m *Member) hello() transport.Identity {
 	h := *m.self.Load()
 	if q := m.quorum.Load(); q != nil {
 		h.Generation = q.Generation()
@@ -100,7 +100,7 @@ func (m *Member) hello() link.Identity {
 
 // checkPeer refuses peers that the link's own checks would let through: another process with this
 // broker's id, and members of an older generation of the cluster.
-func (m *Member) checkPeer(peer link.Identity) error {
+func (m *Member) checkPeer(peer transport.Identity) error {
 	self := m.hello()
 	if peer.Broker == self.Broker && !peer.Incarnation.IsZero() && !self.Incarnation.IsZero() && peer.Incarnation != self.Incarnation {
 		return fmt.Errorf("broker %d at %s is alive; start this process with a different --id, or omit --id and use "+

@@ -1,4 +1,4 @@
-package member
+package clusterjoin
 
 import (
 	"context"
@@ -15,7 +15,7 @@ import (
 // addrOf has the present address of each, and of all whom either has met.
 
 // searchBackoff is short at first, because brokers often start together.
-var searchBackoff = tick.Backoff{First: 100 * time.Millisecond, Max: time.Second}
+var searchBackoff = timeutil.Backoff{First: 100 * time.Millisecond, Max: time.Second}
 
 // searchMissing brings missing brokers into gossip until ctx ends. Each address is tried on its
 // own, so that a machine that drops packets delays no other.
@@ -32,7 +32,7 @@ func (m *Member) searchMissing(ctx context.Context) error {
 				})
 			}
 		}
-		if !tick.Sleep(ctx.Done(), tick.UntilTick(time.Now(), searchBackoff.Delay(n))) {
+		if !timeutil.Sleep(ctx.Done(), timeutil.UntilTick(time.Now(), searchBackoff.Delay(n))) {
 			return nil
 		}
 	}

@@ -1,4 +1,4 @@
-package member
+package clusterjoin
 
 import (
 	"context"
@@ -26,7 +26,7 @@ func (m *Member) rejectDuplicate(ctx context.Context) error {
 	}
 	if len(m.seeds) > 0 {
 		for end := time.Now().Add(firstPeerTimeout); len(m.gossip.Members()) == 0 && time.Now().Before(end); {
-			if !tick.Sleep(ctx.Done(), duplicatePoll) {
+			if !timeutil.Sleep(ctx.Done(), duplicatePoll) {
 				return nil
 			}
 		}
@@ -41,7 +41,7 @@ func (m *Member) rejectDuplicate(ctx context.Context) error {
 // watchDuplicates looks for a running copy of this broker until this broker is registered. After
 // that, it is the copy that must stop.
 func (m *Member) watchDuplicates(ctx context.Context) error {
-	for tick.Sleep(ctx.Done(), duplicatePoll) {
+	for timeutil.Sleep(ctx.Done(), duplicatePoll) {
 		if c := m.cluster.Load(); c != nil && !c.Incarnation().IsZero() {
 			return nil
 		}

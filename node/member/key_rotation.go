@@ -1,4 +1,4 @@
-package member
+package clusterjoin
 
 import (
 	"bytes"
@@ -39,10 +39,10 @@ type keys struct {
 // watchKeyFiles applies changes of the certificate and gossip key files until ctx ends.
 func (m *Member) watchKeyFiles(ctx context.Context) error {
 	rejected := ""
-	for tick.Sleep(ctx.Done(), keysInterval) {
+	for timeutil.Sleep(ctx.Done(), keysInterval) {
 		m.recheckPeers()
 		err := m.reloadGossipKeys()
-		m.o.Failures.Report(failing.Task{Kind: failing.KeyReload, Name: "karst.gossip.key.file"}, err)
+		m.o.Failures.Report(taskhealth.Task{Kind: taskhealth.KeyReload, Name: "karst.gossip.key.file"}, err)
 		if err == nil {
 			rejected = ""
 		} else if err.Error() != rejected {
@@ -84,10 +84,10 @@ func (m *Member) reloadGossipKeys() error {
 }
 
 // Keys describes the authorities and gossip keys in force.
-func (m *Member) Keys() *private.ClusterKeys {
+func (m *Member) Keys() *kctlmsg.ClusterKeys {
 	m.keys.mu.Lock()
 	defer m.keys.mu.Unlock()
-	out := &private.ClusterKeys{}
+	out := &kctlmsg.ClusterKeys{}
 	for i, key := range m.keys.mu.gossip {
 		out.Gossip.Add(key, i == 0)
 	}

@@ -1,4 +1,4 @@
-package member
+package clusterjoin
 
 import (
 	"context"
@@ -57,7 +57,7 @@ func (m *Member) hadOutdatedLog(ctx context.Context, q *quorum.Quorum) bool {
 	// The other voters may commit a registration just as its broker is killed. But the log
 	// directories record each run before it registers.
 	if !slices.Contains(q.StateAtOpen().Incarnations, me.Incarnation) &&
-		!applied.IsLastRun(m.o.FS, m.o.Config.LogDirs, me.Incarnation) {
+		!appliedindex.IsLastRun(m.o.FS, m.o.Config.LogDirs, me.Incarnation) {
 		return true
 	}
 	// Of a copy from the last run only a leader knows, to which that run has reported its progress.
@@ -84,8 +84,8 @@ func (m *Member) RunQuorum(ctx context.Context, q *quorum.Quorum) error {
 // any more, and others that end the start.
 func (m *Member) ReplaceRaftServer(ctx context.Context, why StaleLogError, directory uuid.UUID) error {
 	r, began := m.Record(), time.Now()
-	request := forming.JoinRequest{Directory: directory, Node: r.Node, Addr: m.addr, Admit: true}
-	for delay := time.Duration(0); tick.Sleep(ctx.Done(), delay); delay = rejoinInterval {
+	request := bootstrap.JoinRequest{Directory: directory, Node: r.Node, Addr: m.addr, Admit: true}
+	for delay := time.Duration(0); timeutil.Sleep(ctx.Done(), delay); delay = rejoinInterval {
 		leader, servers := m.findLeader(ctx, 0)
 		late := time.Since(began) > rejoinTimeout
 		wait := "no leader of the metadata log responded; a majority of the voters must be running"
@@ -116,7 +116,7 @@ func (m *Member) ReplaceRaftServer(ctx context.Context, why StaleLogError, direc
 }
 
 // askLeader sends a join request. It returns a reason to ask again, a refusal, or neither.
-func (m *Member) askLeader(ctx context.Context, leader metadata.BrokerID, q forming.JoinRequest) (string, error) {
+func (m *Member) askLeader(ctx context.Context, leader metadata.BrokerID, q bootstrap.JoinRequest) (string, error) {
 	// The leader may take this process for a restart of the other one, and so that one for dead.
 	if m.findRunning(ctx, func(g gossip.Member) bool { return g.Broker == int32(q.Node) }) != "" {
 		return "", errAlive(q.Node)
@@ -162,7 +162,7 @@ func (m *Member) SetDirectoryID(directory uuid.UUID) error {
 	m.found.Directory, m.found.NeedsAdmission = directory, true
 	m.replacing.Store(false)
 	m.cause.Store(nil)
-	m.transport.ReopenListener(link.RaftStream)
+	m.transport.ReopenListener(transport.RaftStream)
 	meta := m.gossip.Meta()
 	meta.Directory = directory
 	return m.gossip.SetMeta(meta)

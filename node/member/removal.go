@@ -1,4 +1,4 @@
-package member
+package clusterjoin
 
 import (
 	"cmp"
@@ -43,7 +43,7 @@ func (m *Member) Barrier(ctx context.Context) error {
 // off. It would otherwise wait for ever, or go on giving clients its old metadata.
 func (m *Member) watchRemoval(ctx context.Context, starting bool) error {
 	q := m.quorum.Load()
-	for leaderless := 1; tick.Sleep(ctx.Done(), tick.UntilTick(time.Now(), removalCheckInterval)); leaderless++ {
+	for leaderless := 1; timeutil.Sleep(ctx.Done(), timeutil.UntilTick(time.Now(), removalCheckInterval)); leaderless++ {
 		if _, led := q.Leader(); led {
 			leaderless = 0
 			m.cause.Store(nil)

@@ -1,4 +1,4 @@
-package member
+package clusterjoin
 
 import (
 	"cmp"
@@ -15,12 +15,12 @@ import (
 // openTLS returns a function that gives the cluster port's current TLS configuration, or nil if the
 // port has no TLS.
 func (m *Member) openTLS() (func() *tls.Config, error) {
-	if err := settings.CheckClusterPort(m.o.Config); err != nil {
+	if err := configload.CheckClusterPort(m.o.Config); err != nil {
 		return nil, err
 	}
 	c := m.o.Config.Cluster
 	switch {
-	case !settings.ClusterPortExposed(m.o.Config):
+	case !configload.ClusterPortExposed(m.o.Config):
 	case c.TLS != config.TLSRequire:
 		m.o.Logger.Error("client authentication is enabled, but the cluster port gives anyone access to all records "+
 			"and metadata; run kctl cluster certs and set karst.cluster.tls=require", "addr", c.ClusterAddr)
@@ -31,7 +31,7 @@ func (m *Member) openTLS() (func() *tls.Config, error) {
 	if c.TLSCert == "" || c.TLS == config.TLSOff {
 		return nil, nil
 	}
-	source, err := m.o.Certs.Open(private.ClusterListener, settings.ClusterCertConfig(m.o.Config))
+	source, err := m.o.Certs.Open(kctlmsg.ClusterListener, configload.ClusterCertConfig(m.o.Config))
 	if err != nil {
 		return nil, fmt.Errorf("karst.cluster.tls.cert, .key and .ca: %w", err)
 	}
@@ -41,7 +41,7 @@ func (m *Member) openTLS() (func() *tls.Config, error) {
 	host, _, _ := net.SplitHostPort(m.addr)
 	if leaf := source.Current().Certificate.Leaf; c.TLS == config.TLSAllow && leaf.VerifyHostname(host) != nil {
 		m.o.Logger.Error("the cluster port remains unencrypted until the broker is restarted: " +
-			settings.DescribeHostMismatch(leaf, host))
+			configload.DescribeHostMismatch(leaf, host))
 		return nil, nil
 	}
 	m.keys.source, m.keys.mu.material = source, source.Current()

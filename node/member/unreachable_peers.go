@@ -1,4 +1,4 @@
-package member
+package clusterjoin
 
 import (
 	"cmp"
@@ -29,7 +29,7 @@ func (m *Member) WaitWithReason(ctx context.Context, reason string, wait func(co
 	done := make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		for tick.Sleep(done, explainInterval) {
+		for timeutil.Sleep(done, explainInterval) {
 			m.o.OnWaiting(m.withUnreachablePeers(*cmp.Or(m.cause.Load(), &reason)))
 		}
 	})

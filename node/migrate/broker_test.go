@@ -1,4 +1,4 @@
-package migrate_test
+package kafkaimport_test
 
 import (
 	"context"
@@ -20,8 +20,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func (k *kafka) load(data string, sets []string) *settings.Loaded {
-	l, err := settings.Load(settings.Options{Sets: append([]string{
+func (k *kafka) load(data string, sets []string) *configload.Loaded {
+	l, err := configload.Load(configload.Options{Sets: append([]string{
 		"karst.import=true", "karst.data=" + data, "log.dirs=" + k.dir, "listeners=PLAINTEXT://127.0.0.1:0", "karst.http.addr=",
 		"log.retention.check.interval.ms=50", "offsets.topic.num.partitions=1",
 	}, sets...)})
@@ -29,9 +29,9 @@ func (k *kafka) load(data string, sets []string) *settings.Loaded {
 	return l
 }
 
-func (k *kafka) options(data string, sets ...string) migrate.Options {
+func (k *kafka) options(data string, sets ...string) kafkaimport.Options {
 	l := k.load(data, sets)
-	return migrate.Options{FS: vfs.OS(), Config: l.Broker, Static: l.Static, Self: metadata.BrokerID(l.Broker.NodeID), Wall: time.Now}
+	return kafkaimport.Options{FS: vfs.OS(), Config: l.Broker, Static: l.Static, Self: metadata.BrokerID(l.Broker.NodeID), Wall: time.Now}
 }
 
 // dryRunOutput returns all that a dry run says.
@@ -146,7 +146,7 @@ func (b *broker) set(topic, name, value string) {
 
 // unknown returns the topics that the broker reports to kctl doctor.
 func (b *broker) unknown() string {
-	logs, err := private.DescribeLogs.Call(b.within(), b.client(kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "test")).Broker(1), private.Empty{})
+	logs, err := kctlmsg.DescribeLogs.Call(b.within(), b.client(kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "test")).Broker(1), kctlmsg.Empty{})
 	b.must(err)
 	return fmt.Sprint(logs.UnknownPolicy)
 }

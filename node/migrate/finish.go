@@ -1,4 +1,4 @@
-package migrate
+package kafkaimport
 
 import (
 	"context"
@@ -131,7 +131,7 @@ func beganAtLaterEpoch(t *metadata.Topic) bool {
 
 // UnknownPolicyTopics lists the topics that were imported without their cleanup and retention settings,
 // and for which nobody has set them since.
-func (o Options) UnknownPolicyTopics(v controller.View) (topics []private.UnknownPolicy) {
+func (o Options) UnknownPolicyTopics(v controller.View) (topics []kctlmsg.UnknownPolicy) {
 	earlier := map[string]bool{}
 	for _, id := range o.loadState().UnknownPolicy {
 		earlier[id] = true
@@ -140,7 +140,7 @@ func (o Options) UnknownPolicyTopics(v controller.View) (topics []private.Unknow
 	for t := range v.Image.Topics() {
 		l.Topic = v.Image.Configs(topicResource(t.Name))
 		if kept := controller.HasUnknownPolicy(l.Topic); kept || earlier[t.ID.String()] && !hasExplicitRetention(l) {
-			topics = append(topics, private.UnknownPolicy{Topic: t.Name, KeepsAll: kept})
+			topics = append(topics, kctlmsg.UnknownPolicy{Topic: t.Name, KeepsAll: kept})
 		}
 	}
 	return topics

@@ -1,4 +1,4 @@
-package migrate
+package kafkaimport
 
 import "github.com/karstlog/karst/internal/vfs"
 

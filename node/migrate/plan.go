@@ -1,11 +1,11 @@
-// Package migrate takes over the log directories of a stopped Apache Kafka broker.
+// Package kafkaimport takes over the log directories of a stopped Apache Kafka broker.
 //
 // The logs are served as they are, but much of their meaning lives elsewhere: the policy that says
 // what may be deleted, the partitions on other brokers, the producer ids, the outcome of
 // transactions. A Plan gathers all that without changing a file, so that a dry run says what the
 // import says. Where a fact cannot be known, the plan keeps the data and adds a note. Where
 // something would be lost, it refuses. docs/migration.md lists each kind of state.
-package migrate
+package kafkaimport
 
 import (
 	"crypto/sha256"

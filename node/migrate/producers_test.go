@@ -1,4 +1,4 @@
-package migrate_test
+package kafkaimport_test
 
 import (
 	"errors"
@@ -68,7 +68,7 @@ func TestStartupSkipsProducerIDsFoundInLogs(t *testing.T) {
 	if _, err := k.tryStart(vfs.OS(), backup, "karst.import=false"); !errors.As(err, new(*quorum.RollbackError)) {
 		t.Fatalf("a broker that has noted the later metadata starts with %v", err)
 	}
-	k.must(applied.Remove(vfs.OS(), k.dir)) // as an earlier release leaves it
+	k.must(appliedindex.Remove(vfs.OS(), k.dir)) // as an earlier release leaves it
 	b = k.start(backup, "karst.import=false")
 	if id := b.newProducerID(); id < cluster.ProducerIDGap {
 		t.Errorf("producer id %d", id)

@@ -1,4 +1,4 @@
-package migrate_test
+package kafkaimport_test
 
 import "testing"
 

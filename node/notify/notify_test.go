@@ -23,9 +23,9 @@ import (
 func newStandalone(fs vfs.FS, c config.Notify) *Service {
 	s := New(Options{
 		ClusterID: "id", Config: c, FS: fs, Dir: "/", Wall: time.Now, Logger: slog.New(slog.DiscardHandler),
-		Peers: func() []metadata.BrokerID { return nil }, Record: func(ledger.Change) {},
-		View: func() ledger.View {
-			return ledger.View{Ready: true, IsController: true, HasController: true, Voters: []int32{0}}
+		Peers: func() []metadata.BrokerID { return nil }, Record: func(alertstate.Change) {},
+		View: func() alertstate.View {
+			return alertstate.View{Ready: true, IsController: true, HasController: true, Voters: []int32{0}}
 		},
 	})
 	s.client.Transport.(*http.Transport).Proxy = nil

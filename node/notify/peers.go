@@ -20,7 +20,7 @@ func (s *Service) storedStatus() *wire.PbLedger {
 	status := s.tracker.Status()
 	stored := s.file.store(status.State) // under the lock, so that no older state follows a newer one
 	s.mu.Unlock()
-	tick.Sleep(stored, storeTimeout)
+	timeutil.Sleep(stored, storeTimeout)
 	return &wire.PbLedger{
 		Ready: status.Ready, HasController: s.o.View().HasController, HasAddress: status.HasWebhook,
 		Sending: status.Sending, State: status.State,
@@ -28,7 +28,7 @@ func (s *Service) storedStatus() *wire.PbLedger {
 }
 
 // exchange sends the status to all other brokers, and returns the answers that came.
-func (s *Service) exchange(ctx context.Context) (responses []ledger.Status) {
+func (s *Service) exchange(ctx context.Context) (responses []alertstate.Status) {
 	own, peers := s.storedStatus(), s.o.Peers()
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()
@@ -40,7 +40,7 @@ func (s *Service) exchange(ctx context.Context) (responses []ledger.Status) {
 	})
 	for i, a := range replies {
 		if a != nil {
-			responses = append(responses, ledger.Status{
+			responses = append(responses, alertstate.Status{
 				Broker: int32(peers[i]), Ready: a.GetReady(), HasController: a.GetHasController(),
 				HasWebhook: a.GetHasAddress(), Sending: a.GetSending(), State: a.GetState(),
 			})
@@ -53,11 +53,11 @@ func (s *Service) exchange(ctx context.Context) (responses []ledger.Status) {
 // each call a connection of its own.
 func (s *Service) PeerAPI() protocol.API {
 	return wire.ExchangeAlerts.Route(func(c *protocol.Call, q *wire.PbLedger) {
-		if err := locked(s, func(l *ledger.Tracker) error { return l.Merge(q.GetState()) }); err != nil {
+		if err := locked(s, func(l *alertstate.Tracker) error { return l.Merge(q.GetState()) }); err != nil {
 			c.Fail(err)
 			return
 		}
 		wire.ExchangeAlerts.Reply(c, s.storedStatus())
-		tick.Wake(s.wake)
+		timeutil.Wake(s.wake)
 	})
 }

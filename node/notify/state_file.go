@@ -23,7 +23,7 @@ const (
 type stateFile struct {
 	fs       vfs.FS
 	path     string
-	failures *failing.Tracker
+	failures *taskhealth.Tracker
 	wake     chan struct{}
 
 	mu     sync.Mutex
@@ -31,7 +31,7 @@ type stateFile struct {
 	tried  chan struct{} // closed after the next attempt to write; nil unless run runs
 }
 
-func newStateFile(fs vfs.FS, dir string, failures *failing.Tracker) *stateFile {
+func newStateFile(fs vfs.FS, dir string, failures *taskhealth.Tracker) *stateFile {
 	return &stateFile{fs: fs, path: filepath.Join(dir, fileName), failures: failures, wake: make(chan struct{}, 1)}
 }
 
@@ -48,7 +48,7 @@ func (f *stateFile) store(content []byte) <-chan struct{} {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.wanted = content
-	tick.Wake(f.wake)
+	timeutil.Wake(f.wake)
 	if f.tried != nil {
 		return f.tried
 	}
@@ -58,7 +58,7 @@ func (f *stateFile) store(content []byte) <-chan struct{} {
 }
 
 func (f *stateFile) run(ctx context.Context) error {
-	work := failing.Task{Kind: failing.History, Name: fileName, Grace: failing.FailoverGrace}
+	work := taskhealth.Task{Kind: taskhealth.History, Name: fileName, Grace: taskhealth.FailoverGrace}
 	var written []byte
 	for {
 		isLast := ctx.Err() != nil

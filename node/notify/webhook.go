@@ -30,16 +30,16 @@ func (e statusError) Error() string {
 	return text
 }
 
-func outcomeOf(err error) ledger.Outcome {
+func outcomeOf(err error) alertstate.Outcome {
 	if err == nil {
-		return ledger.Delivered
+		return alertstate.Delivered
 	}
 	switch status, _ := errors.AsType[statusError](err); status {
 	case 0, http.StatusRequestTimeout, http.StatusTooManyRequests, http.StatusBadGateway,
 		http.StatusServiceUnavailable, http.StatusGatewayTimeout:
-		return ledger.Failed
+		return alertstate.Failed
 	}
-	return ledger.Rejected
+	return alertstate.Rejected
 }
 
 func newClient(n vnet.Net) *http.Client {
@@ -55,7 +55,7 @@ func newClient(n vnet.Net) *http.Client {
 
 // send posts a message. Some chats answer 400 to JSON with a field that they do not know, so with
 // orText such an answer is followed by the text alone.
-func (s *Service) send(ctx context.Context, address string, m ledger.Message, orText bool) error {
+func (s *Service) send(ctx context.Context, address string, m alertstate.Message, orText bool) error {
 	err := s.post(ctx, address, m.ID, m)
 	if orText && errors.Is(err, statusError(http.StatusBadRequest)) {
 		return s.post(ctx, address, m.ID, map[string]string{"text": m.Text})

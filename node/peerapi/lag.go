@@ -14,13 +14,13 @@ func (c Client) MeasureLag(ctx context.Context, leader metadata.BrokerID, places
 	if c.Link == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, private.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, kctlmsg.Timeout)
 	defer cancel()
-	q := private.MeasureLagRequest{}
+	q := kctlmsg.MeasureLagRequest{}
 	for _, p := range places {
-		q.Queries = append(q.Queries, private.LagQuery(p))
+		q.Queries = append(q.Queries, kctlmsg.LagQuery(p))
 	}
-	a, err := private.MeasureLag.Call(ctx, peer{c.Link, leader}, q)
+	a, err := kctlmsg.MeasureLag.Call(ctx, peer{c.Link, leader}, q)
 	if err != nil {
 		return nil
 	}
@@ -32,10 +32,10 @@ func (c Client) MeasureLag(ctx context.Context, leader metadata.BrokerID, places
 }
 
 // serveLag answers other brokers for partitions that are led here.
-func (s *Server) serveLag(c *protocol.Call, q private.MeasureLagRequest) {
-	a := private.MeasureLagResponse{Results: []private.LagResult{}}
+func (s *Server) serveLag(c *protocol.Call, q kctlmsg.MeasureLagRequest) {
+	a := kctlmsg.MeasureLagResponse{Results: []kctlmsg.LagResult{}}
 	for _, p := range q.Queries {
-		a.Results = append(a.Results, private.LagResult(s.groups.MeasureLag(coordinator.LagQuery(p))))
+		a.Results = append(a.Results, kctlmsg.LagResult(s.groups.MeasureLag(coordinator.LagQuery(p))))
 	}
-	private.MeasureLag.Reply(c, a)
+	kctlmsg.MeasureLag.Reply(c, a)
 }

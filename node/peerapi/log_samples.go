@@ -39,13 +39,13 @@ func sampleResponse(s *wire.PbSample, err error) *wire.PbTableSum {
 }
 
 // Sample calls a leader's replica.Set.Sample.
-func (r Replicas) Sample(ctx context.Context, to metadata.BrokerID, q replica.SampleRequest) (partition.LogSample, error) {
+func (r Replicas) Sample(ctx context.Context, to metadata.BrokerID, q replica.SampleRequest) (replication.LogSample, error) {
 	a, err := r.ask(ctx, to, &wire.PbTable{
 		Topic: q.TopicID[:], Partition: q.Partition, LeaderEpoch: int32(q.Epoch), From: q.Offset, Sample: true,
 	})
-	return partition.LogSample{
+	return replication.LogSample{
 		Start: a.GetStart(), LocalStart: a.GetLocalStart(), End: a.GetEnd(), Epoch: metadata.LeaderEpoch(a.GetEpoch()),
-		Batch:    mark.Range{From: a.GetFrom(), To: a.GetTo()},
+		Batch:    incomplete.Range{From: a.GetFrom(), To: a.GetTo()},
 		Producer: a.GetProducer(), CRC: a.GetCrc(), Rewritten: a.GetRewritten(),
 	}, err
 }
@@ -63,11 +63,11 @@ func serveSample(set *replica.Set, q *wire.PbTable) *wire.PbTableSum {
 
 // FormerLogEnd calls a broker's replica.Set.FormerLogEnd.
 func (r Replicas) FormerLogEnd(ctx context.Context, to metadata.BrokerID, q replica.FormerEndRequest,
-) (partition.EpochEnd, error) {
+) (replication.EpochEnd, error) {
 	a, err := r.ask(ctx, to, &wire.PbTable{
 		Topic: q.TopicID[:], Partition: q.Partition, LeaderEpoch: int32(q.Elected), Witness: q.Incarnation,
 	})
-	return partition.EpochEnd{Epoch: metadata.LeaderEpoch(a.GetEpoch()), End: a.GetEnd()}, err
+	return replication.EpochEnd{Epoch: metadata.LeaderEpoch(a.GetEpoch()), End: a.GetEnd()}, err
 }
 
 func serveFormerLogEnd(set *replica.Set, q *wire.PbTable) *wire.PbTableSum {

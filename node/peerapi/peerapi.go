@@ -26,14 +26,14 @@ type peer struct {
 	id   metadata.BrokerID
 }
 
-// Request implements private.Requester.
+// Request implements kctlmsg.Requester.
 func (p peer) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	return p.link.Call(ctx, p.id, req)
 }
 
 // Server answers other brokers.
 type Server struct {
-	*private.Workers
+	*kctlmsg.Workers
 	set    *replica.Set
 	groups *coordinator.Coordinator
 	txns   *txncoordinator.Coordinator
@@ -41,17 +41,17 @@ type Server struct {
 
 // NewServer returns a Server. It starts no goroutine: the caller runs its workers.
 func NewServer(set *replica.Set, groups *coordinator.Coordinator, txns *txncoordinator.Coordinator) *Server {
-	return &Server{Workers: private.NewWorkers(), set: set, groups: groups, txns: txns}
+	return &Server{Workers: kctlmsg.NewWorkers(), set: set, groups: groups, txns: txns}
 }
 
 // APIs returns the routes for the cluster port.
 func (s *Server) APIs() []protocol.API {
-	busy := private.ChecksumResponse{Failure: broker.KctlFailure(private.ErrBusy)}
+	busy := kctlmsg.ChecksumResponse{Failure: broker.KctlFailure(kctlmsg.ErrBusy)}
 	return []protocol.API{
 		wire.TxnMarkers.Route(s.serveTxnMarkers),
 		wire.BeginTxn.Route(s.serveBegin),
 		wire.Handover.Route(s.serveHandover),
-		private.MeasureLag.Route(s.serveLag),
-		private.Checksum.Queue(s.Workers, busy, s.serveChecksum),
+		kctlmsg.MeasureLag.Route(s.serveLag),
+		kctlmsg.Checksum.Queue(s.Workers, busy, s.serveChecksum),
 	}
 }

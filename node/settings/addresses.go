@@ -1,4 +1,4 @@
-package settings
+package configload
 
 import (
 	"cmp"
@@ -33,7 +33,7 @@ type addressChooser struct {
 // chooseAddresses chooses the addresses to bind, and the host that is advertised for the cluster
 // port.
 func (l *loader) chooseAddresses(b *config.Broker) {
-	record, member, _ := forming.Load(l.host.files, b.Data) // the start reports a damaged record
+	record, member, _ := bootstrap.Load(l.host.files, b.Data) // the start reports a damaged record
 	p := &addressChooser{l: l, b: b, upgrade: member && l.existing && !record.AdvertisesHostName}
 	c := &b.Cluster
 	given := hostOf(c.ClusterAddr)

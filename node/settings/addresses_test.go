@@ -1,4 +1,4 @@
-package settings
+package configload
 
 import (
 	"crypto/x509"
@@ -62,8 +62,8 @@ func (c addressCase) options(t *testing.T) Options {
 		}[name])
 	}
 	if c.data != "" {
-		record := forming.Membership{Directory: uuid.UUID{1}, HasSeenLog: true, AdvertisesHostName: c.data == "own"}
-		if err := forming.Save(o.host.files, "/d", record); err != nil {
+		record := bootstrap.Membership{Directory: uuid.UUID{1}, HasSeenLog: true, AdvertisesHostName: c.data == "own"}
+		if err := bootstrap.Save(o.host.files, "/d", record); err != nil {
 			t.Fatal(err)
 		}
 		if err := o.host.files.MkdirAll("/d/raft", 0o700); err != nil {

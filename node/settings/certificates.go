@@ -1,4 +1,4 @@
-package settings
+package configload
 
 import (
 	"crypto/x509"
@@ -53,7 +53,7 @@ func (l *loader) verifyCertificates(b *config.Broker, clustered bool) {
 				*option = own
 			}
 		}
-		leaf := l.verifyCertificate(login.CertConfig(t), "clients of listener "+name, options)
+		leaf := l.verifyCertificate(authn.CertConfig(t), "clients of listener "+name, options)
 		for _, a := range b.Advertised {
 			// This is no error, because clients may be configured not to verify host names.
 			if a.Name == name && leaf != nil && certs.VerifyHost(leaf, a.Host) != nil {

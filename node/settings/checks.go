@@ -1,4 +1,4 @@
-package settings
+package configload
 
 import (
 	"fmt"
@@ -20,10 +20,10 @@ var directoryOptions = []string{"karst.data", "log.dirs", "log.dir", "metadata.l
 var addressOptions = []string{"listeners", "advertised.listeners", "broker.rack", "karst.join", "karst.cluster.advertise", "karst.gossip.advertise"}
 
 var (
-	trailingComment = pattern.New(`(?s)\s+(#|//|;\s).*$`)
-	pathEscape      = pattern.New(`\\[\\:=#! ]|\\u[0-9a-fA-F]{4}`) // the escapes that a path needs
-	driveLetter     = pattern.New(`^[A-Za-z]:`)
-	placeholder     = pattern.New(`[$_]?\{+[^}]*\}+|\$\([^)]*\)|\$[A-Za-z_]\w*|<[^>]+>|%[A-Z_]+%|^~`)
+	trailingComment = lazyregexp.New(`(?s)\s+(#|//|;\s).*$`)
+	pathEscape      = lazyregexp.New(`\\[\\:=#! ]|\\u[0-9a-fA-F]{4}`) // the escapes that a path needs
+	driveLetter     = lazyregexp.New(`^[A-Za-z]:`)
+	placeholder     = lazyregexp.New(`[$_]?\{+[^}]*\}+|\$\([^)]*\)|\$[A-Za-z_]\w*|<[^>]+>|%[A-Z_]+%|^~`)
 )
 
 // syntaxHint recognizes the syntax of other file formats in a value. It returns a hint with the

@@ -1,4 +1,4 @@
-package settings
+package configload
 
 import (
 	"cmp"
@@ -170,7 +170,7 @@ var commandVariables = []struct{ variable, option string }{
 }
 
 // commandPlaceholder stands for the output of the command in the variable that it names.
-var commandPlaceholder = pattern.New(`_\{(HOSTNAME|PORT)_COMMAND\}`)
+var commandPlaceholder = lazyregexp.New(`_\{(HOSTNAME|PORT)_COMMAND\}`)
 
 // runCommands fills in the settings that come from shell commands.
 func (l *loader) runCommands() {

@@ -1,4 +1,4 @@
-package settings
+package configload
 
 import (
 	"errors"
@@ -83,7 +83,7 @@ func readEnviron(environ []string, readFile func(string) ([]byte, error)) (envir
 
 // imageVariables matches the variables that Kafka's images and scripts keep for themselves. The
 // loader reads some by name, and the others are about Java or about logins between brokers.
-var imageVariables = pattern.New(`^KAFKA_((\w+_)?OPTS|JMX_\w+|TOOLS_LOG4J_\w+|VERSION|HOME|DEBUG|` +
+var imageVariables = lazyregexp.New(`^KAFKA_((\w+_)?OPTS|JMX_\w+|TOOLS_LOG4J_\w+|VERSION|HOME|DEBUG|` +
 	`ENABLE_KRAFT|SKIP_KRAFT_STORAGE_INIT|CONF_FILE|(INTER_BROKER|CONTROLLER)_(USER|PASSWORD)(_FILE)?|` +
 	`TLS_(TYPE|TRUSTSTORE_FILE|(\w+_)?CLIENT_AUTH)|CERTIFICATE_PASSWORD(_FILE)?|` +
 	`SSL_((KEY|TRUST)STORE_(FILENAME|CREDENTIALS)|KEY_CREDENTIALS)|CREATE_TOPICS_SEPARATOR|` +
@@ -132,7 +132,7 @@ func isReservedVariable(name string) bool {
 		strings.HasPrefix(name, "KAFKA_ADMIN_")
 }
 
-var serviceLink = pattern.New(`_SERVICE_(HOST$|PORT($|_))|_PORT_\d+_(TCP|UDP)`)
+var serviceLink = lazyregexp.New(`_SERVICE_(HOST$|PORT($|_))|_PORT_\d+_(TCP|UDP)`)
 
 // fromOrchestrator says whether Kubernetes or Docker has made a variable for a service whose name
 // happens to begin with karst or kafka: KARST_SERVICE_HOST, KAFKA_UI_PORT_80_TCP_ADDR.

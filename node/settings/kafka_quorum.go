@@ -1,4 +1,4 @@
-package settings
+package configload
 
 import (
 	"cmp"
@@ -53,7 +53,7 @@ func (l *loader) translateQuorum() {
 	if !ok {
 		return
 	}
-	record, _, _ := forming.Load(l.host.files, l.dataDir()) // the start reports a damaged record
+	record, _, _ := bootstrap.Load(l.host.files, l.dataDir()) // the start reports a damaged record
 	soleVoter := len(q.voters) == 1 && q.self != nil
 	l.markUsed(q.option, "process.roles")
 	switch {

@@ -1,4 +1,4 @@
-package settings
+package configload
 
 import (
 	"errors"
@@ -242,7 +242,7 @@ func TestKafkaQuorumVotersBecomeJoinList(t *testing.T) {
 	})
 	restart := loadCase{file: three, dirs: "/d/raft", want: formed}
 	o := restart.options(t)
-	if err := forming.Save(o.host.files, "/d", forming.Membership{Directory: uuid.UUID{1}, FromVoters: true}); err != nil {
+	if err := bootstrap.Save(o.host.files, "/d", bootstrap.Membership{Directory: uuid.UUID{1}, FromVoters: true}); err != nil {
 		t.Fatal(err)
 	}
 	restart.check(t, o)

@@ -1,6 +1,6 @@
-// Package settings reads the operator's files, environment and flags into one checked broker configuration. It also
+// Package configload reads the operator's files, environment and flags into one checked broker configuration. It also
 // translates the settings of Kafka's images and of Kafka's controller quorum.
-package settings
+package configload
 
 import (
 	"cmp"
@@ -383,7 +383,7 @@ func (l *loader) parseBroker() *config.Broker {
 	if joined, ok := err.(interface{ Unwrap() []error }); ok {
 		errs = joined.Unwrap()
 	} else if err == nil {
-		errs = login.ValidateConfig(b)
+		errs = authn.ValidateConfig(b)
 	}
 	for _, err := range errs {
 		if conflict, ok := errors.AsType[*config.ConflictError](err); ok {

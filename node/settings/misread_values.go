@@ -1,4 +1,4 @@
-package settings
+package configload
 
 import (
 	"errors"
@@ -77,7 +77,7 @@ func (l *misreadChecker) checkKafkaDifferences(b *config.Broker) {
 		return
 	}
 	layers := config.Layers{Static: l.Static}
-	for _, o := range append(layers.Outdated(), login.JAASPlaceholders(b, l.o.ReadFile)...) {
+	for _, o := range append(layers.Outdated(), authn.JAASPlaceholders(b, l.o.ReadFile)...) {
 		l.reportMisreadValue(o)
 	}
 	for _, name := range l.names() {
@@ -89,8 +89,8 @@ func (l *misreadChecker) checkKafkaDifferences(b *config.Broker) {
 
 var (
 	// A bare $NAME is missing, because passwords look like that.
-	unfilledTemplate  = pattern.New(`\$\{[A-Za-z_][\w.]*\}|\$\([A-Za-z_]\w*\)|^\s*\{\{.+\}\}\s*$`)
-	quotedOrCommented = pattern.New(`^("[^"]*"|'[^']*')\s*$|\s#\s`)
+	unfilledTemplate  = lazyregexp.New(`\$\{[A-Za-z_][\w.]*\}|\$\([A-Za-z_]\w*\)|^\s*\{\{.+\}\}\s*$`)
+	quotedOrCommented = lazyregexp.New(`^("[^"]*"|'[^']*')\s*$|\s#\s`)
 )
 
 // checkSecret looks for slips in a secret, and for the characters at which Java's reading of it
@@ -98,7 +98,7 @@ var (
 func (l *misreadChecker) checkSecret(s setting) {
 	const escape = `write each non-ASCII character as \uXXXX`
 	switch {
-	case !s.secret && providers.HasReference(s.value):
+	case !s.secret && configprovider.HasReference(s.value):
 		l.reportMisreadValue(config.Outdated{
 			Name: s.name, Reason: "the ${...} in the value is treated as literal text, because config.providers is not set",
 			Fix: "add the provider to config.providers",
@@ -132,7 +132,7 @@ func (l *misreadChecker) checkSecret(s setting) {
 // those of a managed service do. Otherwise the problem would only show when the first topic is
 // created.
 func (l *loader) checkReplication(b *config.Broker) {
-	_, member, _ := forming.Load(l.host.files, b.Data) // the start reports a damaged record
+	_, member, _ := bootstrap.Load(l.host.files, b.Data) // the start reports a damaged record
 	if member || l.has("karst.join") && b.Cluster.BootstrapExpect == 0 || l.existing && b.Cluster.Enabled {
 		return // the number of brokers is not known here
 	}

@@ -1,4 +1,4 @@
-package settings
+package configload
 
 import (
 	"path/filepath"
@@ -49,7 +49,7 @@ func (l *misreadChecker) translateStore() (marker string) {
 		if name := pluginPrefix + o.plugin; l.has(name) && !l.has(o.own) {
 			l.derive(o.own, l.value(name), "from "+name)
 			l.markUsed(name)
-			if l.has(providers.Setting) {
+			if l.has(configprovider.Setting) {
 				secrets{l.loader}.resolve(secrets{l.loader}.resolver(), l.raw[o.own])
 			}
 		}

@@ -1,4 +1,4 @@
-package settings
+package configload
 
 import (
 	"cmp"
@@ -31,15 +31,15 @@ type secrets struct{ *loader }
 // the listeners which of them a variable overrides.
 func (l secrets) readSecrets(ofListeners bool) {
 	r := l.resolver()
-	if l.has(providers.Setting) {
-		l.markUsed(append(r.UsedSettings(), providers.Setting)...)
+	if l.has(configprovider.Setting) {
+		l.markUsed(append(r.UsedSettings(), configprovider.Setting)...)
 	}
 	for _, name := range l.names() {
 		o, known := config.Lookup(config.ScopeBroker, name)
 		if _, _, prefixed := config.CutListenerPrefix(name); !known || prefixed != ofListeners {
 			continue
 		}
-		if l.has(providers.Setting) {
+		if l.has(configprovider.Setting) {
 			l.resolve(r, l.raw[name])
 		}
 		if !o.Sensitive && properties.ContainsSecret(l.raw[name].value) {
@@ -48,12 +48,12 @@ func (l secrets) readSecrets(ofListeners bool) {
 	}
 }
 
-func (l secrets) resolver() providers.Resolver {
-	return providers.Resolver{Settings: l.values(), Getenv: l.getenv, ReadFile: l.o.ReadFile}
+func (l secrets) resolver() configprovider.Resolver {
+	return configprovider.Resolver{Settings: l.values(), Getenv: l.getenv, ReadFile: l.o.ReadFile}
 }
 
 // resolve replaces the references to config providers in a value.
-func (l secrets) resolve(r providers.Resolver, s setting) {
+func (l secrets) resolve(r configprovider.Resolver, s setting) {
 	result, err := r.Resolve(s.value)
 	if err == nil && strings.Contains(result.Literal, "${") {
 		err = errors.New("a ${...} in the value does not refer to a provider in config.providers; use " +
@@ -87,7 +87,7 @@ func (l secrets) reportMisplacedSecret(s setting) {
 	}
 }
 
-var wordSeparators = pattern.New(`[\s,;="'\\]+|://|@`)
+var wordSeparators = lazyregexp.New(`[\s,;="'\\]+|://|@`)
 
 // redactor returns a function that hides the secrets in a text. A message may quote a value in
 // parts or in another letter case, so the function also looks for each word of a secret, ignoring

@@ -1,4 +1,4 @@
-package settings
+package configload
 
 import (
 	"path"
@@ -23,7 +23,7 @@ type mounts map[string]mount
 var (
 	mountEscapes = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
 	// Docker, Podman and containerd make such a volume for the image's /data if the user mounts none.
-	anonymousVolume = pattern.New(`/volumes/[0-9a-f]{64}(/|$)`)
+	anonymousVolume = lazyregexp.New(`/volumes/[0-9a-f]{64}(/|$)`)
 )
 
 func (in *input) readMounts() mounts {

@@ -66,7 +66,7 @@ func ParseEnum[T interface {
 		}
 		names = append(names, v.String())
 	}
-	return 0, fault.Invalidf("unknown %s %q; expected one of %s", what, text, strings.Join(names, ", "))
+	return 0, operr.Invalidf("unknown %s %q; expected one of %s", what, text, strings.Join(names, ", "))
 }
 
 // ParseOperations reads the names of operations.

@@ -14,7 +14,7 @@ import (
 )
 
 // listOfPrincipals matches a list, but no name with commas, such as a certificate's subject.
-var listOfPrincipals = pattern.New(`[,;] *(User|Group):`)
+var listOfPrincipals = lazyregexp.New(`[,;] *(User|Group):`)
 
 // ResourceFlags are the flags that name resources.
 var ResourceFlags = map[string]acl.ResourceType{
@@ -60,7 +60,7 @@ func Parse(given func(flag string) []string, is BoolFlags) (r Rules, err error) 
 	}
 	for _, role := range r.roles {
 		if ops.Roles[role] == nil {
-			return r, fault.Invalidf("unknown role %q; expected producer, consumer or admin", role)
+			return r, operr.Invalidf("unknown role %q; expected producer, consumer or admin", role)
 		}
 	}
 	for flag, t := range ResourceFlags {
@@ -137,11 +137,11 @@ func (r Rules) Bindings() ([]acl.Binding, error) {
 	}
 	switch {
 	case !r.NamesPrincipal():
-		return nil, fault.Invalidf("missing --allow or --deny")
+		return nil, operr.Invalidf("missing --allow or --deny")
 	case len(r.operations)+len(r.roles) == 0:
-		return nil, fault.Invalidf("missing --op or --role")
+		return nil, operr.Invalidf("missing --op or --role")
 	case len(r.Resources) == 0:
-		return nil, fault.Invalidf("missing a resource: --topic, --group, --txn-id, --cluster, --token or --token-owner")
+		return nil, operr.Invalidf("missing a resource: --topic, --group, --txn-id, --cluster, --token or --token-owner")
 	}
 	set := ops.ACLs{}
 	for _, x := range r.Resources {
@@ -149,7 +149,7 @@ func (r Rules) Bindings() ([]acl.Binding, error) {
 			return !r.exact && !slices.Contains(Operations[x.Type], op)
 		})
 		if len(fitting) == 0 {
-			return nil, fault.Invalidf("none of the specified operations applies to %s %s; valid operations are %v",
+			return nil, operr.Invalidf("none of the specified operations applies to %s %s; valid operations are %v",
 				x.Type, x.Name, Operations[x.Type])
 		}
 		x.Bind(set, acl.Allow, slices.Concat(r.allow, r.either), r.hosts, fitting)
@@ -158,12 +158,12 @@ func (r Rules) Bindings() ([]acl.Binding, error) {
 	all := set.Sorted()
 	for _, op := range r.operations {
 		if !slices.ContainsFunc(all, func(b acl.Binding) bool { return b.Operation == op }) {
-			return nil, fault.Invalidf("operation %s does not apply to any of the specified resources", op)
+			return nil, operr.Invalidf("operation %s does not apply to any of the specified resources", op)
 		}
 	}
 	for _, b := range all {
 		if err := cmp.Or(b.Check(), r.checkEffective(b)); err != nil {
-			return nil, fault.Invalidf("%s", err)
+			return nil, operr.Invalidf("%s", err)
 		}
 	}
 	return all, nil

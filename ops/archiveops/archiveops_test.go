@@ -19,14 +19,14 @@ type fakeBackup struct {
 	errs     map[int]error
 }
 
-func (s fakeBackup) VerifyStep(_ context.Context, q private.VerifyBackupRequest) (private.VerifyBackupResponse, error) {
+func (s fakeBackup) VerifyStep(_ context.Context, q kctlmsg.VerifyBackupRequest) (kctlmsg.VerifyBackupResponse, error) {
 	i, _ := strconv.Atoi(q.Next)
-	v := private.VerifyBackupResponse{Backup: private.Backup{Name: "p", Bytes: 100 * int64(len(s.problems))}, Objects: 1, Bytes: 100}
+	v := kctlmsg.VerifyBackupResponse{Backup: kctlmsg.Backup{Name: "p", Bytes: 100 * int64(len(s.problems))}, Objects: 1, Bytes: 100}
 	if i > 0 && q.Backup != "p" {
 		return v, errors.New("a later step would check a newer point")
 	}
 	if s.problems[i] != "" {
-		v.Problems = []private.Note{{Text: s.problems[i]}}
+		v.Problems = []kctlmsg.Note{{Text: s.problems[i]}}
 	}
 	if i+1 < len(s.problems) {
 		v.Next = strconv.Itoa(i + 1)
@@ -37,32 +37,32 @@ func (s fakeBackup) VerifyStep(_ context.Context, q private.VerifyBackupRequest)
 func TestVerifyRunsAllStepsAndSumsTheirResults(t *testing.T) {
 	var percents []int64
 	backup := fakeBackup{problems: []string{"first", "", "", "last"}}
-	sum, err := Verify(t.Context(), backup, private.VerifyBackupRequest{}, func(p Progress) {
+	sum, err := Verify(t.Context(), backup, kctlmsg.VerifyBackupRequest{}, func(p Progress) {
 		percents = append(percents, p.Percent())
 	})
 	if err != nil || sum.Objects != 4 || sum.Bytes != 400 || !slices.Equal(percents, []int64{25, 50, 75}) ||
-		!slices.Equal(sum.Problems, []private.Note{{Text: "first"}, {Text: "last"}}) {
+		!slices.Equal(sum.Problems, []kctlmsg.Note{{Text: "first"}, {Text: "last"}}) {
 		t.Errorf("%+v, %v, progress %v", sum, err, percents)
 	}
 	backup.errs = map[int]error{2: context.DeadlineExceeded}
-	if _, err := Verify(t.Context(), backup, private.VerifyBackupRequest{}, func(Progress) {}); err == nil {
+	if _, err := Verify(t.Context(), backup, kctlmsg.VerifyBackupRequest{}, func(Progress) {}); err == nil {
 		t.Error("a check that broke off has passed")
 	}
 }
 
 func TestThrottledRequestIsRetried(t *testing.T) {
-	for cause, want := range map[private.Cause]bool{private.CauseStoreThrottles: true, "": false} {
+	for cause, want := range map[kctlmsg.Cause]bool{kctlmsg.CauseStoreThrottles: true, "": false} {
 		c := Client{Timeout: time.Hour}
-		err := rejectionError(private.Failure{Code: -1, Reason: "why", Cause: cause})
-		if got := c.retriable(err); got != want || !errors.As(err, new(*fault.Error)) {
+		err := rejectionError(kctlmsg.Failure{Code: -1, Reason: "why", Cause: cause})
+		if got := c.retriable(err); got != want || !errors.As(err, new(*operr.Error)) {
 			t.Errorf("cause %q: retriable is %v for %v", cause, got, err)
 		}
 	}
 }
 
 func TestRestoreSucceedsOnlyInStateDone(t *testing.T) {
-	for _, state := range []string{private.RestoreDone, private.RestoreCancelled, private.RestoreFailed, "NEW"} {
-		if err := restoreOutcome(private.RestoreStatus{State: state}); (err == nil) != (state == private.RestoreDone) {
+	for _, state := range []string{kctlmsg.RestoreDone, kctlmsg.RestoreCancelled, kctlmsg.RestoreFailed, "NEW"} {
+		if err := restoreOutcome(kctlmsg.RestoreStatus{State: state}); (err == nil) != (state == kctlmsg.RestoreDone) {
 			t.Errorf("%s: %v", state, err)
 		}
 	}

@@ -19,15 +19,15 @@ const pollInterval = 100 * time.Millisecond
 
 // BackupReader reads the backups (restore points) in an object store: through a cluster, or directly.
 type BackupReader interface {
-	List(context.Context) ([]private.Backup, error)
+	List(context.Context) ([]kctlmsg.Backup, error)
 	// VerifyStep verifies the next part of a backup.
-	VerifyStep(context.Context, private.VerifyBackupRequest) (private.VerifyBackupResponse, error)
+	VerifyStep(context.Context, kctlmsg.VerifyBackupRequest) (kctlmsg.VerifyBackupResponse, error)
 }
 
 // List implements BackupReader.
-func (c *Client) List(ctx context.Context) (all []private.Backup, _ error) {
-	for q := (private.ListBackupsRequest{Paged: true}); ; {
-		a, err := call(ctx, c, private.ListBackups, q)
+func (c *Client) List(ctx context.Context) (all []kctlmsg.Backup, _ error) {
+	for q := (kctlmsg.ListBackupsRequest{Paged: true}); ; {
+		a, err := call(ctx, c, kctlmsg.ListBackups, q)
 		if err != nil {
 			return nil, err
 		}
@@ -41,7 +41,7 @@ func (c *Client) List(ctx context.Context) (all []private.Backup, _ error) {
 
 // compareBackups gives the backups of several pages the order of one: oldest first, and those that
 // cannot be read last. Backups with the same metadata differ only in the last part of their names.
-func compareBackups(a, b private.Backup) int {
+func compareBackups(a, b kctlmsg.Backup) int {
 	if a.Error != "" || b.Error != "" {
 		return cmp.Compare(min(len(a.Error), 1), min(len(b.Error), 1))
 	}
@@ -52,13 +52,13 @@ func compareBackups(a, b private.Backup) int {
 }
 
 // VerifyStep implements BackupReader.
-func (c *Client) VerifyStep(ctx context.Context, q private.VerifyBackupRequest) (private.VerifyBackupResponse, error) {
-	return call(ctx, c, private.VerifyBackup, q)
+func (c *Client) VerifyStep(ctx context.Context, q kctlmsg.VerifyBackupRequest) (kctlmsg.VerifyBackupResponse, error) {
+	return call(ctx, c, kctlmsg.VerifyBackup, q)
 }
 
 // Verify checks a whole backup step by step, and returns the summed results of the steps.
-func Verify(ctx context.Context, from BackupReader, q private.VerifyBackupRequest, progress func(Progress),
-) (sum private.VerifyBackupResponse, _ error) {
+func Verify(ctx context.Context, from BackupReader, q kctlmsg.VerifyBackupRequest, progress func(Progress),
+) (sum kctlmsg.VerifyBackupResponse, _ error) {
 	for began := time.Now(); ; {
 		step, err := from.VerifyStep(ctx, q)
 		if err != nil {
@@ -77,36 +77,36 @@ func Verify(ctx context.Context, from BackupReader, q private.VerifyBackupReques
 
 // IsBackupGone reports whether Verify has failed because the backup is no longer in the object store.
 func IsBackupGone(err error) bool {
-	f, ok := errors.AsType[*fault.Error](err)
-	return ok && f.Kind == fault.NotFound
+	f, ok := errors.AsType[*operr.Error](err)
+	return ok && f.Kind == operr.NotFound
 }
 
 // Create makes a backup, and returns once the backup is in the object store. The backup may be
 // partial.
-func (c *Client) Create(ctx context.Context, keep bool, progress func(Progress)) (private.CreatedBackup, error) {
-	q := private.CreateBackupRequest{Ticket: rand.Text(), Keep: keep}
+func (c *Client) Create(ctx context.Context, keep bool, progress func(Progress)) (kctlmsg.CreatedBackup, error) {
+	q := kctlmsg.CreateBackupRequest{Ticket: rand.Text(), Keep: keep}
 	var most int64 // the most bytes that were ever left to upload
 	for began := time.Now(); ; {
-		a, err := call(ctx, c, private.CreateBackup, q)
+		a, err := call(ctx, c, kctlmsg.CreateBackup, q)
 		if err != nil || a.Backup != nil {
 			return a, err
 		}
 		most = max(most, a.LeftBytes)
 		progress(Progress{cmp.Or(a.Waiting, "uploading"), most, a.LeftBytes, time.Since(began)})
-		if !tick.Sleep(ctx.Done(), pollInterval) {
+		if !timeutil.Sleep(ctx.Done(), pollInterval) {
 			return a, ctx.Err()
 		}
 	}
 }
 
 // Delete removes a backup from the object store.
-func (c *Client) Delete(ctx context.Context, name string, dryRun bool) (private.Backup, error) {
-	a, err := call(ctx, c, private.DeleteBackup, private.DeleteBackupRequest{Backup: name, DryRun: dryRun})
+func (c *Client) Delete(ctx context.Context, name string, dryRun bool) (kctlmsg.Backup, error) {
+	a, err := call(ctx, c, kctlmsg.DeleteBackup, kctlmsg.DeleteBackupRequest{Backup: name, DryRun: dryRun})
 	return a.Backup, err
 }
 
 // BackupState says in one word whether a backup can be restored.
-func BackupState(p private.Backup) string {
+func BackupState(p kctlmsg.Backup) string {
 	switch {
 	case p.Error != "":
 		return "unreadable"
@@ -117,7 +117,7 @@ func BackupState(p private.Backup) string {
 }
 
 // BackupLabel is BackupState for people, to whom it matters more that a backup is abandoned.
-func BackupLabel(p private.Backup) string {
+func BackupLabel(p kctlmsg.Backup) string {
 	if p.Abandoned {
 		return "abandoned"
 	}
@@ -125,7 +125,7 @@ func BackupLabel(p private.Backup) string {
 }
 
 // ScheduleText says when backups are made. b may be nil.
-func ScheduleText(b *private.BackupStatus) string {
+func ScheduleText(b *kctlmsg.BackupStatus) string {
 	switch {
 	case b == nil:
 		return "unknown"

@@ -23,7 +23,7 @@ type usableSpace struct {
 // CheckDiskSpace refuses the topics of a restore if they cannot fit on the disks, wherever their
 // replicas go. If the free space is unknown it only warns, because the restore of a lost cluster
 // must not wait for that figure.
-func (c *Client) CheckDiskSpace(ctx context.Context, topics []private.RestoredTopic) error {
+func (c *Client) CheckDiskSpace(ctx context.Context, topics []kctlmsg.RestoredTopic) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 	defer cancel()
 	ids, err := c.Brokers(ctx)
@@ -56,7 +56,7 @@ func (c *Client) usableSpaceOf(ctx context.Context, id int32) (usableSpace, erro
 		}
 	}
 	reserve := c.diskReserveOf(ctx, id)
-	for _, d := range private.Disks(dirs) {
+	for _, d := range kctlmsg.Disks(dirs) {
 		r.bytes += max(0, d.Usable-reserve.Of(d.Total))
 	}
 	return r, nil
@@ -76,7 +76,7 @@ func (c *Client) diskReserveOf(ctx context.Context, id int32) (reserve config.Di
 	return reserve
 }
 
-func checkFit(topics []private.RestoredTopic, spaces []usableSpace) error {
+func checkFit(topics []kctlmsg.RestoredTopic, spaces []usableSpace) error {
 	var onEach, inAll, free int64
 	for _, t := range topics {
 		need := t.CopyBytes - t.TieredBytes
@@ -98,8 +98,8 @@ func checkFit(topics []private.RestoredTopic, spaces []usableSpace) error {
 }
 
 func tooLarge(need, free int64, where string) error {
-	return &fault.Error{
-		Kind: fault.Precondition,
+	return &operr.Error{
+		Kind: operr.Precondition,
 		Text: fmt.Sprintf("the restore requires %s %s, but only %s is free after subtracting karst.disk.reserve",
 			humanize.Size(need), where, humanize.Size(free)),
 		Advice: "free up disk space first, because a full disk blocks producers. Add --force if you expect the " +

@@ -21,8 +21,8 @@ func TestRestoreIsRejectedOnlyIfItCannotFit(t *testing.T) {
 		{275, 2, "<nil>"},
 		{276, 2, "across all brokers"},
 	} {
-		topic := private.RestoredTopic{Bytes: 1 << 40, CopyBytes: c.bytes + 1<<30, TieredBytes: 1 << 30, Replicas: c.replicas}
-		if got := fmt.Sprint(checkFit([]private.RestoredTopic{topic, topic}, spaces)); !strings.Contains(got, c.want) {
+		topic := kctlmsg.RestoredTopic{Bytes: 1 << 40, CopyBytes: c.bytes + 1<<30, TieredBytes: 1 << 30, Replicas: c.replicas}
+		if got := fmt.Sprint(checkFit([]kctlmsg.RestoredTopic{topic, topic}, spaces)); !strings.Contains(got, c.want) {
 			t.Errorf("%+v: %s", c, got)
 		}
 	}

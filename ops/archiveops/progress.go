@@ -16,7 +16,7 @@ type Progress struct {
 }
 
 // RestoreProgress is the progress of a restore at a time.
-func RestoreProgress(r private.RestoreStatus, now time.Time) Progress {
+func RestoreProgress(r kctlmsg.RestoreStatus, now time.Time) Progress {
 	p := Progress{Step: r.Step, Bytes: r.Bytes, Left: r.LeftBytes, Elapsed: now.Sub(time.UnixMilli(r.StartedMs))}
 	if len(r.Errors) > 0 {
 		p.Step += " (" + r.Errors[0].Text + ")"

@@ -16,11 +16,11 @@ import (
 
 // StartRestore begins a restore, or in a dry run returns only its plan. A request with the ID of a
 // failed restore resumes that restore.
-func (c *Client) StartRestore(ctx context.Context, q private.RestoreRequest, progress func(Progress),
-) (private.RestorePlan, error) {
+func (c *Client) StartRestore(ctx context.Context, q kctlmsg.RestoreRequest, progress func(Progress),
+) (kctlmsg.RestorePlan, error) {
 	q.ID = cmp.Or(q.ID, rand.Text())
 	for {
-		a, err := call(ctx, c, private.StartRestore, q)
+		a, err := call(ctx, c, kctlmsg.StartRestore, q)
 		if err != nil || !a.Busy() {
 			return a, err
 		}
@@ -30,24 +30,24 @@ func (c *Client) StartRestore(ctx context.Context, q private.RestoreRequest, pro
 
 // CancelRestore ends the restore with this id, or the one under way if id is empty.
 func (c *Client) CancelRestore(ctx context.Context, id string, dryRun bool) ([]string, error) {
-	a, err := call(ctx, c, private.CancelRestore, private.CancelRestoreRequest{ID: id, DryRun: dryRun})
+	a, err := call(ctx, c, kctlmsg.CancelRestore, kctlmsg.CancelRestoreRequest{ID: id, DryRun: dryRun})
 	return a.Topics, err
 }
 
 // FollowRestore waits until a restore has ended, and returns its last status. The error is nil only
 // if the controller has reported this very restore as done.
 func (c *Client) FollowRestore(ctx context.Context, id string, progress func(Progress),
-) (private.RestoreStatus, error) {
-	return c.follow(ctx, id, func(ctx context.Context) (*private.RestoreStatus, error) {
-		a, err := call(ctx, c, private.DescribeArchive, statusOnly)
+) (kctlmsg.RestoreStatus, error) {
+	return c.follow(ctx, id, func(ctx context.Context) (*kctlmsg.RestoreStatus, error) {
+		a, err := call(ctx, c, kctlmsg.DescribeArchive, statusOnly)
 		return a.Restore, err
 	}, progress)
 }
 
 // follow is FollowRestore with the function that returns the controller's last restore.
-func (c *Client) follow(ctx context.Context, id string, status func(context.Context) (*private.RestoreStatus, error),
+func (c *Client) follow(ctx context.Context, id string, status func(context.Context) (*kctlmsg.RestoreStatus, error),
 	progress func(Progress),
-) (last private.RestoreStatus, _ error) {
+) (last kctlmsg.RestoreStatus, _ error) {
 	defer func() {
 		for _, l := range last.Lost {
 			c.Warn("%s-%d: offsets %d to %d could not be restored: %s",
@@ -58,42 +58,42 @@ func (c *Client) follow(ctx context.Context, id string, status func(context.Cont
 		r, err := status(ctx)
 		switch {
 		case err != nil:
-			return last, fault.Wrap("the result of the restore is unknown", err)
+			return last, operr.Wrap("the result of the restore is unknown", err)
 		case r != nil && r.ID == id:
 			last, seen = *r, time.Now()
-			if last.State != private.RestoreRunning {
+			if last.State != kctlmsg.RestoreRunning {
 				return last, restoreOutcome(last)
 			}
 			progress(RestoreProgress(last, c.Now()))
 		case time.Since(seen) > c.Timeout:
-			return last, &fault.Error{
-				Kind: fault.Timeout, Text: "the result of the restore is unknown, because no controller is reporting it",
+			return last, &operr.Error{
+				Kind: operr.Timeout, Text: "the result of the restore is unknown, because no controller is reporting it",
 				Advice: "`kctl backup status` shows the last restore",
 			}
 		default:
 			c.last = nil // it is not the controller any more
 		}
-		if !tick.Sleep(ctx.Done(), pollInterval) {
+		if !timeutil.Sleep(ctx.Done(), pollInterval) {
 			return last, ctx.Err()
 		}
 	}
 }
 
-func restoreOutcome(r private.RestoreStatus) error {
+func restoreOutcome(r kctlmsg.RestoreStatus) error {
 	switch r.State {
-	case private.RestoreDone:
+	case kctlmsg.RestoreDone:
 		return nil
-	case private.RestoreCancelled:
+	case kctlmsg.RestoreCancelled:
 		if len(r.Errors) > 0 { // an undelete cancels itself
-			return &fault.Error{Text: "the restore was cancelled: " + r.Errors[0].Text, Advice: "run the command again"}
+			return &operr.Error{Text: "the restore was cancelled: " + r.Errors[0].Text, Advice: "run the command again"}
 		}
-		return &fault.Error{Text: "the restore was cancelled"}
+		return &operr.Error{Text: "the restore was cancelled"}
 	}
 	lines := []string{"the restore has failed, and " + health.RestoreEffect}
 	for _, n := range r.Errors {
 		lines = append(lines, n.Text)
 	}
-	return &fault.Error{
+	return &operr.Error{
 		Text:   strings.Join(lines, "\n  "),
 		Advice: "fix the cause and run `kctl backup restore --resume`, or run `kctl backup cancel`",
 	}
@@ -101,7 +101,7 @@ func restoreOutcome(r private.RestoreStatus) error {
 
 // UnfinishedRestore is the id of the restore that runs or has failed; "" if there is none.
 func (c *Client) UnfinishedRestore(ctx context.Context) (string, error) {
-	a, err := call(ctx, c, private.DescribeArchive, statusOnly)
+	a, err := call(ctx, c, kctlmsg.DescribeArchive, statusOnly)
 	if !a.Restore.Unfinished() {
 		return "", err
 	}
@@ -109,7 +109,7 @@ func (c *Client) UnfinishedRestore(ctx context.Context) (string, error) {
 }
 
 // RestoreSubject describes in a few words what a restore restores.
-func RestoreSubject(r private.RestoreStatus) string {
+func RestoreSubject(r kctlmsg.RestoreStatus) string {
 	if r.Topic == "" {
 		return "the whole cluster"
 	}
@@ -118,17 +118,17 @@ func RestoreSubject(r private.RestoreStatus) string {
 
 // UncheckedNote says what the plan of a restore does not show. A restore starts at once, so it
 // reads no records before it does. from is the URL of another object store, or empty.
-func UncheckedNote(backup, from string) private.Note {
+func UncheckedNote(backup, from string) kctlmsg.Note {
 	verify := "kctl backup verify " + humanize.ShellQuote(backup) + " --deep"
 	if from != "" {
 		verify += " --from " + humanize.ShellQuote(from)
 	}
-	return private.Note{Text: "This plan does not check for missing or corrupt objects. Run `" + verify + "` to " +
+	return kctlmsg.Note{Text: "This plan does not check for missing or corrupt objects. Run `" + verify + "` to " +
 		"check for them."}
 }
 
 // WaitForRestored waits until clients can use the topics of a finished restore on every broker.
-func (c *Client) WaitForRestored(ctx context.Context, plan private.RestorePlan) error {
+func (c *Client) WaitForRestored(ctx context.Context, plan kctlmsg.RestorePlan) error {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	var names []string

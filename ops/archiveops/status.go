@@ -16,8 +16,8 @@ import (
 )
 
 // ErrNoStore means that no broker has a store.
-var ErrNoStore error = &fault.Error{
-	Kind: fault.Precondition, Text: "this cluster has no object store",
+var ErrNoStore error = &operr.Error{
+	Kind: operr.Precondition, Text: "this cluster has no object store",
 	Advice: "start every broker with the same --store, such as s3://BUCKET/PREFIX or file:///DIR",
 }
 
@@ -28,7 +28,7 @@ const electionWait = 5 * time.Second
 // the answers show a problem that may end by itself. It warns of brokers that do not answer, whose
 // figures are unknown.
 func (c *Client) Status(ctx context.Context) (health.ArchiveReports, error) {
-	if _, err := call(ctx, c, private.DescribeArchive, statusOnly); err != nil {
+	if _, err := call(ctx, c, kctlmsg.DescribeArchive, statusOnly); err != nil {
 		return nil, err // one clear error for a missing permission or Apache Kafka
 	}
 	for began := time.Now(); ; {
@@ -37,8 +37,8 @@ func (c *Client) Status(ctx context.Context) (health.ArchiveReports, error) {
 			return nil, err
 		}
 		asked := time.Since(began)
-		reports, gaps := c.QueryArchive(ctx, ids, private.ArchiveRequest{})
-		if asked < gracePeriod(reports) && tick.Sleep(ctx.Done(), 2*tick.BaseInterval) {
+		reports, gaps := c.QueryArchive(ctx, ids, kctlmsg.ArchiveRequest{})
+		if asked < gracePeriod(reports) && timeutil.Sleep(ctx.Done(), 2*timeutil.BaseInterval) {
 			continue
 		}
 		for _, g := range gaps {
@@ -59,13 +59,13 @@ func gracePeriod(a health.ArchiveReports) time.Duration {
 
 // statusOnly requests the status without the details of any topic: it names a topic that cannot
 // exist, which keeps the answer small.
-var statusOnly = private.ArchiveRequest{Topic: private.HiddenName}
+var statusOnly = kctlmsg.ArchiveRequest{Topic: kctlmsg.HiddenName}
 
 // TopicStatus is the status of one topic with its partitions. It is nil if the topic is not archived, or
 // if no broker tells.
-func TopicStatus(ctx context.Context, c ops.Client, name string) *private.ArchivedTopic {
+func TopicStatus(ctx context.Context, c ops.Client, name string) *kctlmsg.ArchivedTopic {
 	ids, _ := c.Brokers(ctx) // after an error, no broker is asked
-	reports, _ := c.Optionally().QueryArchive(ctx, ids, private.ArchiveRequest{Topic: name})
+	reports, _ := c.Optionally().QueryArchive(ctx, ids, kctlmsg.ArchiveRequest{Topic: name})
 	if topics := reports.Topics(); len(topics) > 0 {
 		return &topics[0]
 	}
@@ -97,48 +97,48 @@ func KeptAfterDeletion(ctx context.Context, c ops.Client, topics ...string) (not
 	return notes
 }
 
-func archivedTopics(ctx context.Context, c ops.Client) []private.ArchivedTopic {
+func archivedTopics(ctx context.Context, c ops.Client) []kctlmsg.ArchivedTopic {
 	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
 	defer cancel()
-	b, err := c.BrokerSupporting(ctx, private.DescribeArchiveKey, ErrUnsupported)
+	b, err := c.BrokerSupporting(ctx, kctlmsg.DescribeArchiveKey, ErrUnsupported)
 	if err != nil {
 		return nil
 	}
-	report, _ := private.DescribeArchive.Call(ctx, ops.Optional(b), private.ArchiveRequest{}) // empty after an error
+	report, _ := kctlmsg.DescribeArchive.Call(ctx, ops.Optional(b), kctlmsg.ArchiveRequest{}) // empty after an error
 	return report.Topics
 }
 
 // CheckStore makes every registered broker test its access to the object store. The result for an
 // unreachable broker has a Failure, so that the check never passes because a broker was left out.
-func (c *Client) CheckStore(ctx context.Context) ([]private.StoreCheck, error) {
-	if _, err := call(ctx, c, private.DescribeArchive, statusOnly); err != nil {
+func (c *Client) CheckStore(ctx context.Context) ([]kctlmsg.StoreCheck, error) {
+	if _, err := call(ctx, c, kctlmsg.DescribeArchive, statusOnly); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
-	cluster, err := private.DescribeCluster.Call(ctx, c.last, private.Empty{})
+	cluster, err := kctlmsg.DescribeCluster.Call(ctx, c.last, kctlmsg.Empty{})
 	if err != nil {
 		return nil, err
 	}
-	checks, errs := make([]private.StoreCheck, len(cluster.Brokers)), make([]error, len(cluster.Brokers))
+	checks, errs := make([]kctlmsg.StoreCheck, len(cluster.Brokers)), make([]error, len(cluster.Brokers))
 	var asking sync.WaitGroup
 	for i, b := range cluster.Brokers {
 		asking.Go(func() { checks[i], errs[i] = c.checkBroker(ctx, b) })
 	}
 	asking.Wait()
-	if i := slices.IndexFunc(errs, fault.IsDenied); i >= 0 {
+	if i := slices.IndexFunc(errs, operr.IsDenied); i >= 0 {
 		return nil, errs[i]
 	}
-	if !slices.ContainsFunc(checks, func(k private.StoreCheck) bool { return k.Store != "" || k.Code == 0 }) {
+	if !slices.ContainsFunc(checks, func(k kctlmsg.StoreCheck) bool { return k.Store != "" || k.Code == 0 }) {
 		return nil, ErrNoStore
 	}
 	return checks, nil
 }
 
-func (c *Client) checkBroker(ctx context.Context, b private.Broker) (check private.StoreCheck, err error) {
+func (c *Client) checkBroker(ctx context.Context, b kctlmsg.Broker) (check kctlmsg.StoreCheck, err error) {
 	if b.State == "fenced" {
 		check.Reason = "not checked: the broker is down"
-	} else if check, err = private.CheckStore.Call(ctx, c.Kafka.Broker(int(b.ID)), private.Empty{}); err != nil {
+	} else if check, err = kctlmsg.CheckStore.Call(ctx, c.Kafka.Broker(int(b.ID)), kctlmsg.Empty{}); err != nil {
 		check.Reason = "not checked: " + err.Error()
 	}
 	check.Broker = b.ID
@@ -146,12 +146,12 @@ func (c *Client) checkBroker(ctx context.Context, b private.Broker) (check priva
 }
 
 // ClaimStore makes the cluster the owner of its object store.
-func (c *Client) ClaimStore(ctx context.Context, q private.ClaimStoreRequest) (private.ClaimStoreResponse, error) {
-	return call(ctx, c, private.ClaimStore, q)
+func (c *Client) ClaimStore(ctx context.Context, q kctlmsg.ClaimStoreRequest) (kctlmsg.ClaimStoreResponse, error) {
+	return call(ctx, c, kctlmsg.ClaimStore, q)
 }
 
 // ArchiveReason returns in words why a topic is in the object store: tiering, backup or both.
-func ArchiveReason(t private.ArchivedTopic) string {
+func ArchiveReason(t kctlmsg.ArchivedTopic) string {
 	switch {
 	case t.Tiered && t.Backup:
 		return "tiered and backed up"

@@ -11,21 +11,21 @@ import (
 )
 
 // ResponseError turns a broker's answer to a change into an error of the kind that its code says.
-func ResponseError(err error, f private.Failure) error {
+func ResponseError(err error, f kctlmsg.Failure) error {
 	if err != nil || f.Err() == nil {
 		return err
 	}
-	var kind fault.Kind
+	var kind operr.Kind
 	switch {
 	case f.Code == kerr.BrokerIDNotRegistered.Code:
-		kind = fault.NotFound
+		kind = operr.NotFound
 	case f.Code == kerr.NotController.Code, f.Code == kerr.InvalidRequest.Code:
-		kind = fault.Precondition
+		kind = operr.Precondition
 	}
-	return &fault.Error{Kind: kind, Text: f.Reason}
+	return &operr.Error{Kind: kind, Text: f.Reason}
 }
 
 func isMissing(err error) bool {
-	f, ok := errors.AsType[*fault.Error](err)
-	return ok && f.Kind == fault.NotFound
+	f, ok := errors.AsType[*operr.Error](err)
+	return ok && f.Kind == operr.NotFound
 }

@@ -17,19 +17,19 @@ import (
 )
 
 // DecommissionFunc sends one request about the decommission of a broker.
-type DecommissionFunc func(private.DecommissionRequest) (private.DecommissionProgress, error)
+type DecommissionFunc func(kctlmsg.DecommissionRequest) (kctlmsg.DecommissionProgress, error)
 
 // Decommission moves all replicas off a broker and removes it. Its requests are idempotent, so they
 // are repeated after a timeout or a restart.
 type Decommission struct {
 	Broker int32
 	// Progress is at first the answer to a dry run, and then the latest answer.
-	private.DecommissionProgress
-	Abandon      []private.StrandedReplica
+	kctlmsg.DecommissionProgress
+	Abandon      []kctlmsg.StrandedReplica
 	MayBeRemoved bool // it may be unregistered already
 
 	Send      DecommissionFunc
-	Remove    func(ctx context.Context, since private.DecommissionProgress) error
+	Remove    func(ctx context.Context, since kctlmsg.DecommissionProgress) error
 	Retriable func(error) bool
 	Report    func() // is called while replicas move
 
@@ -63,12 +63,12 @@ func (e *Decommission) Change(afterRemoval ops.Step) ops.Change {
 
 func (e *Decommission) start(ctx context.Context) (err error) {
 	if len(e.Abandon) > 0 {
-		if _, err := e.step(ctx, private.DecommissionRequest{Abandon: e.Abandon}); err != nil {
+		if _, err := e.step(ctx, kctlmsg.DecommissionRequest{Abandon: e.Abandon}); err != nil {
 			return err
 		}
 	}
 	e.Total = e.Left - len(e.Abandon)
-	if e.DecommissionProgress, err = e.step(ctx, private.DecommissionRequest{}); err != nil {
+	if e.DecommissionProgress, err = e.step(ctx, kctlmsg.DecommissionRequest{}); err != nil {
 		return err
 	}
 	return e.removeIfEmpty(ctx)
@@ -77,7 +77,7 @@ func (e *Decommission) start(ctx context.Context) (err error) {
 func (e *Decommission) follow(ctx context.Context) (err error) {
 	for err == nil && !e.removed {
 		e.Report()
-		if !tick.Sleep(ctx.Done(), 200*time.Millisecond) {
+		if !timeutil.Sleep(ctx.Done(), 200*time.Millisecond) {
 			return ctx.Err()
 		}
 		if e.DecommissionProgress, err = e.advance(ctx, e.DecommissionProgress); err == nil {
@@ -111,7 +111,7 @@ func (e *Decommission) removeIfEmpty(ctx context.Context) error {
 }
 
 // BytesLeft estimates how much of the plan is still to be copied.
-func (e *Decommission) BytesLeft(ctx context.Context, c ops.Client, planned private.RebalancePlan) (left int64, known bool) {
+func (e *Decommission) BytesLeft(ctx context.Context, c ops.Client, planned kctlmsg.RebalancePlan) (left int64, known bool) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	moves, _ := partitionops.RunningReassignments(ctx, c, nil) // without them the caller counts partitions
@@ -130,25 +130,25 @@ func (e *Decommission) retry(ctx context.Context, ask func() error) error {
 
 // step sends one request of the decommission, and repeats it until it is answered. That is
 // safe because the requests are idempotent.
-func (e *Decommission) step(ctx context.Context, q private.DecommissionRequest) (p private.DecommissionProgress, err error) {
+func (e *Decommission) step(ctx context.Context, q kctlmsg.DecommissionRequest) (p kctlmsg.DecommissionProgress, err error) {
 	err = e.retry(ctx, func() (err error) {
 		p, err = e.Send(q)
 		return err
 	})
 	if isMissing(err) { // it was removed, and no partition names it any more
-		return private.DecommissionProgress{}, nil
+		return kctlmsg.DecommissionProgress{}, nil
 	}
 	return p, err
 }
 
 // advance continues a decommission that had come as far as before, unless it has been cancelled. It
 // asks for a change only if one is needed.
-func (e *Decommission) advance(ctx context.Context, before private.DecommissionProgress) (private.DecommissionProgress, error) {
-	p, err := e.step(ctx, private.DecommissionRequest{Status: true})
+func (e *Decommission) advance(ctx context.Context, before kctlmsg.DecommissionProgress) (kctlmsg.DecommissionProgress, error) {
+	p, err := e.step(ctx, kctlmsg.DecommissionRequest{Status: true})
 	needed := p.Left > p.Reassigning || p.Incarnation != before.Incarnation
 	if err == nil && needed && !p.CancelledSince(before) {
 		before = p
-		p, err = e.step(ctx, private.DecommissionRequest{Since: &before})
+		p, err = e.step(ctx, kctlmsg.DecommissionRequest{Since: &before})
 	}
 	if err == nil && p.CancelledSince(before) {
 		err = CancelledError(e.Broker, p.Draining || p.Incarnation == "")
@@ -159,8 +159,8 @@ func (e *Decommission) advance(ctx context.Context, before private.DecommissionP
 // CancelledError says that a decommission has stopped. With onlyReassignments, the broker may still be
 // draining.
 func CancelledError(id int32, onlyReassignments bool) error {
-	err := &fault.Error{
-		Kind: fault.Conflict, Text: fmt.Sprintf("the decommission was cancelled; broker %d remains in the cluster", id),
+	err := &operr.Error{
+		Kind: operr.Conflict, Text: fmt.Sprintf("the decommission was cancelled; broker %d remains in the cluster", id),
 	}
 	if onlyReassignments {
 		err.Text = fmt.Sprintf("a reassignment away from broker %d was cancelled or replaced; the broker remains in "+
@@ -172,7 +172,7 @@ func CancelledError(id int32, onlyReassignments bool) error {
 
 // decommissionEffects describes what the decommission of a broker does, for the confirmation
 // prompt.
-func decommissionEffects(id int32, p private.DecommissionProgress, abandoned []private.StrandedReplica) []string {
+func decommissionEffects(id int32, p kctlmsg.DecommissionProgress, abandoned []kctlmsg.StrandedReplica) []string {
 	moves := fmt.Sprintf("broker %d will hand over %s", id, humanize.Count(p.Left-len(p.Stranded), "replica"))
 	switch {
 	case len(abandoned) > 0:
@@ -183,9 +183,9 @@ func decommissionEffects(id int32, p private.DecommissionProgress, abandoned []p
 	return []string{moves + ", and then be removed from the cluster"}
 }
 
-func strandedError(id int32, prefix string, p private.DecommissionProgress) error {
-	return &fault.Error{
-		Kind: fault.Precondition,
+func strandedError(id int32, prefix string, p kctlmsg.DecommissionProgress) error {
+	return &operr.Error{
+		Kind: operr.Precondition,
 		Text: fmt.Sprintf("%sbroker %d remains in the cluster with %s that cannot be moved",
 			prefix, id, humanize.Count(p.Stuck, "replica")),
 		Advice: fmt.Sprintf("if broker %[1]d is down, start it. If no other broker can host the replicas, add a "+
@@ -199,9 +199,9 @@ func WarnOfStraysAndLosses(ctx context.Context, c ops.Client, cluster health.Clu
 	if _, live := cluster.Nodes[id]; !live {
 		return
 	}
-	logs, err := private.DescribeLogs.Call(ctx, c.Kafka.Broker(int(id)), private.Empty{})
+	logs, err := kctlmsg.DescribeLogs.Call(ctx, c.Kafka.Broker(int(id)), kctlmsg.Empty{})
 	if err := cmp.Or(err, logs.Err()); err != nil {
-		c.Warn("cannot determine whether broker %d has stray logs: %s", id, fault.Text(err))
+		c.Warn("cannot determine whether broker %d has stray logs: %s", id, operr.Text(err))
 	}
 	for _, s := range logs.Strays {
 		if s.Kept {
@@ -211,7 +211,7 @@ func WarnOfStraysAndLosses(ctx context.Context, c ops.Client, cluster health.Clu
 		}
 	}
 	for _, l := range logs.Losses {
-		if l.Topic != private.HiddenName {
+		if l.Topic != kctlmsg.HiddenName {
 			c.Warn("this data loss report will be removed along with broker %d: %s", id, health.DescribeLoss(l))
 		}
 	}

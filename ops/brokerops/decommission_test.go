@@ -16,19 +16,19 @@ import (
 func TestDecommissionRetriesAfterLostResponses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		asked, removed := 0, 0
-		ask := func(private.DecommissionRequest) (private.DecommissionProgress, error) {
+		ask := func(kctlmsg.DecommissionRequest) (kctlmsg.DecommissionProgress, error) {
 			asked++
 			if asked%2 == 1 {
-				return private.DecommissionProgress{}, context.DeadlineExceeded
+				return kctlmsg.DecommissionProgress{}, context.DeadlineExceeded
 			}
-			return private.DecommissionProgress{Left: max(0, 4-asked), Reassigning: max(0, 4-asked)}, nil
+			return kctlmsg.DecommissionProgress{Left: max(0, 4-asked), Reassigning: max(0, 4-asked)}, nil
 		}
-		remove := func(context.Context, private.DecommissionProgress) error {
+		remove := func(context.Context, kctlmsg.DecommissionProgress) error {
 			removed++
 			if removed == 1 {
 				return context.DeadlineExceeded
 			}
-			return ResponseError(nil, private.Failure{Code: 102, Reason: "broker 4 is not registered"})
+			return ResponseError(nil, kctlmsg.Failure{Code: 102, Reason: "broker 4 is not registered"})
 		}
 		e := &Decommission{Send: ask, Remove: remove}
 		if err := runDecommission(t, e); err != nil {
@@ -38,11 +38,11 @@ func TestDecommissionRetriesAfterLostResponses(t *testing.T) {
 			t.Errorf("asked %d times, removed %d times: %+v", asked, removed, e)
 		}
 		e.MayBeRemoved = false
-		e.Remove = func(context.Context, private.DecommissionProgress) error {
-			return ResponseError(nil, private.Failure{Code: 102, Reason: "broker 4 is not registered"})
+		e.Remove = func(context.Context, kctlmsg.DecommissionProgress) error {
+			return ResponseError(nil, kctlmsg.Failure{Code: 102, Reason: "broker 4 is not registered"})
 		}
-		var f *fault.Error
-		if err := runDecommission(t, e); !errors.As(err, &f) || f.Kind != fault.NotFound {
+		var f *operr.Error
+		if err := runDecommission(t, e); !errors.As(err, &f) || f.Kind != operr.NotFound {
 			t.Errorf("a broker that is not there: %v", err)
 		}
 	})
@@ -51,9 +51,9 @@ func TestDecommissionRetriesAfterLostResponses(t *testing.T) {
 // TestWaitingDecommissionStopsWhenCancelled answers with a series of states, and then as if the
 // broker were empty.
 func TestWaitingDecommissionStopsWhenCancelled(t *testing.T) {
-	type states = []private.DecommissionProgress
-	at := func(left, moving int, draining bool, incarnation string) private.DecommissionProgress {
-		return private.DecommissionProgress{Left: left, Reassigning: moving, Draining: draining, Incarnation: incarnation}
+	type states = []kctlmsg.DecommissionProgress
+	at := func(left, moving int, draining bool, incarnation string) kctlmsg.DecommissionProgress {
+		return kctlmsg.DecommissionProgress{Left: left, Reassigning: moving, Draining: draining, Incarnation: incarnation}
 	}
 	for name, c := range map[string]struct {
 		responses states
@@ -70,7 +70,7 @@ func TestWaitingDecommissionStopsWhenCancelled(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			changes, removed := 0, false
 			e := &Decommission{
-				Send: func(q private.DecommissionRequest) (p private.DecommissionProgress, _ error) {
+				Send: func(q kctlmsg.DecommissionRequest) (p kctlmsg.DecommissionProgress, _ error) {
 					if len(c.responses) == 0 {
 						return p, nil
 					}
@@ -82,11 +82,11 @@ func TestWaitingDecommissionStopsWhenCancelled(t *testing.T) {
 					p, c.responses = c.responses[0], c.responses[1:]
 					return p, nil
 				},
-				Remove: func(context.Context, private.DecommissionProgress) error { removed = true; return nil },
+				Remove: func(context.Context, kctlmsg.DecommissionProgress) error { removed = true; return nil },
 			}
 			err := runDecommission(t, e)
-			f, failed := errors.AsType[*fault.Error](err)
-			stopped := failed && f.Kind == fault.Conflict
+			f, failed := errors.AsType[*operr.Error](err)
+			stopped := failed && f.Kind == operr.Conflict
 			if stopped != c.stops || removed == c.stops || changes != c.changes {
 				t.Errorf("%s: %d changes, removed %t: %v", name, changes, removed, err)
 			}

@@ -82,7 +82,7 @@ func rejectPartialChange(ctx context.Context, c ops.Client, changes []ops.Altera
 		unrelated := func(a ops.Alteration) bool { return a.Key != key && !slices.Contains(o.Synonyms, a.Key) }
 		all, some := slices.DeleteFunc(slices.Clone(changes), unrelated), slices.DeleteFunc(slices.Clone(taken), unrelated)
 		if len(some) > 0 && len(some) < len(all) && slices.ContainsFunc(all, isOfBrokers) {
-			return fault.Wrap("no settings were changed, because only some of the changes to "+key+
+			return operr.Wrap("no settings were changed, because only some of the changes to "+key+
 				" and to its broker default would succeed, and they must be applied together", err)
 		}
 	}
@@ -136,7 +136,7 @@ func topicLosses(ctx context.Context, c ops.Client, changes, accepted []ops.Alte
 		acceptedTightenings, _, err = (&lossPlanner{Client: c, changes: accepted}).tightenings(ctx)
 	}
 	if err != nil {
-		return []string{"cannot determine which records this deletes: " + fault.Text(err)}
+		return []string{"cannot determine which records this deletes: " + operr.Text(err)}
 	}
 	var losses []*loss
 	for _, topic := range slices.Sorted(maps.Keys(tightenings)) {
@@ -282,7 +282,7 @@ func (p *lossPlanner) describe(ctx context.Context, brokers []kmsg.MetadataRespo
 		views[b.NodeID] = v
 	}
 	if len(views) == 0 {
-		return nil, cmp.Or(append(errs, fault.ErrNoResult)...)
+		return nil, cmp.Or(append(errs, operr.ErrNoResult)...)
 	}
 	return views, nil
 }

@@ -51,13 +51,13 @@ func WarnOfDeadLetters(ctx context.Context, c ops.Client, changes []ops.Alterati
 			}
 		}
 		if !exists && !errors.Is(err, kerr.UnknownTopicOrPartition) && !errors.Is(err, kerr.InvalidTopicException) {
-			c.Warn("%s: cannot check whether the dead-letter topic is usable: %s", a.Resource, fault.Text(err))
+			c.Warn("%s: cannot check whether the dead-letter topic is usable: %s", a.Resource, operr.Text(err))
 			continue
 		}
 		conf, known := deadLetterConfig(ctx, c, changes)
 		conf.Topic = topic
 		topics, _ := topicsOf(ctx, c, a.Resource.Name) // otherwise this is left to the diagnosis
-		read := slices.ContainsFunc(topics, func(t private.TopicProgress) bool { return t.Topic == topic })
+		read := slices.ContainsFunc(topics, func(t kctlmsg.TopicProgress) bool { return t.Topic == topic })
 		if t := share.CheckDeadLetterTopic(conf, layers, exists, read); t.Fault != "" {
 			s := health.DiagnoseDeadLetterTopic(a.Resource.Name, t)
 			if !known {
@@ -79,11 +79,11 @@ func deadLetterConfig(ctx context.Context, c ops.Client, changes []ops.Alteratio
 }
 
 // topicsOf returns a group's progress in its topics. whole is false if a part may be missing.
-func topicsOf(ctx context.Context, c ops.Client, group string) (topics []private.TopicProgress, whole bool) {
+func topicsOf(ctx context.Context, c ops.Client, group string) (topics []kctlmsg.TopicProgress, whole bool) {
 	ctx, cancel := context.WithTimeout(ctx, min(ops.ResponseTimeout, c.Timeout/4))
 	defer cancel()
-	q := private.LagsRequest{Progress: true, Groups: []string{group}}
-	lags, err := private.GroupLags.Call(ctx, ops.Optional(c.Kafka), q)
+	q := kctlmsg.LagsRequest{Progress: true, Groups: []string{group}}
+	lags, err := kctlmsg.GroupLags.Call(ctx, ops.Optional(c.Kafka), q)
 	if len(lags.Progress) == 0 {
 		return nil, err == nil && !lags.Partial
 	}

@@ -51,7 +51,7 @@ func (l *loss) describeFreed(ctx context.Context, c ops.Client, firstRetained ma
 }
 
 // firstKept returns the offset after the segments that a retention.bytes of keep deletes, or 0.
-func firstKept(l private.LogSegments, keep int64) (offset int64) {
+func firstKept(l kctlmsg.LogSegments, keep int64) (offset int64) {
 	for i, freed := 0, l.Freed(0, keep); freed > 0; i++ {
 		offset, freed = l.Ends[i], freed-l.Sizes[i]
 	}

@@ -115,7 +115,7 @@ func (l *loss) count(ctx context.Context, c ops.Client, sizes ops.Sizes, archive
 	if err != nil {
 		return err
 	}
-	segments := sync.OnceValue(func() map[int32]private.LogSegments {
+	segments := sync.OnceValue(func() map[int32]kctlmsg.LogSegments {
 		return ops.LeaderSegments(ctx, c, l.topic, func(int32) bool { return true })
 	})
 	var all int64
@@ -212,7 +212,7 @@ func (l *loss) String() string {
 		text = l.topic + " " + cmp.Or(l.action, "may lose records")
 	}
 	if l.err != nil {
-		return text + "; the number of records is unknown: " + fault.Text(l.err)
+		return text + "; the number of records is unknown: " + operr.Text(l.err)
 	}
 	if l.records == 0 {
 		return text + ": no records are currently affected"

@@ -32,9 +32,9 @@ func (p *lossPlanner) peersOf(ctx context.Context, cluster health.Cluster, views
 	if views[live].broker == nil {
 		return nil
 	}
-	var differences []private.DefaultMismatch
+	var differences []kctlmsg.DefaultMismatch
 	if len(views) < len(cluster.Brokers) {
-		logs, err := private.DescribeLogs.Call(ctx, ops.Optional(p.Kafka.Broker(int(live))), private.Empty{})
+		logs, err := kctlmsg.DescribeLogs.Call(ctx, ops.Optional(p.Kafka.Broker(int(live))), kctlmsg.Empty{})
 		if err == nil && logs.Expiry != nil {
 			differences = logs.Expiry.Mismatches
 		}

@@ -17,9 +17,9 @@ import (
 // Purge deletes topics as Deletion does, and erases their logs and those of some topics that are
 // already deleted.
 func Purge(ctx context.Context, c *archiveops.Client, topics []kmsg.MetadataResponseTopic,
-	deleted []private.DeletedTopic, onOutcome func(ops.TopicOutcome) error,
+	deleted []kctlmsg.DeletedTopic, onOutcome func(ops.TopicOutcome) error,
 ) ops.Change {
-	var refs []private.TopicRef
+	var refs []kctlmsg.TopicRef
 	var lines []string
 	for _, t := range deleted {
 		refs = append(refs, t.TopicRef)
@@ -31,7 +31,7 @@ func Purge(ctx context.Context, c *archiveops.Client, topics []kmsg.MetadataResp
 		ch = deletion(ctx, c.Client, topics, func(o ops.TopicOutcome) error {
 			i := slices.IndexFunc(topics, func(t kmsg.MetadataResponseTopic) bool { return *t.Topic == o.Topic })
 			if i >= 0 && o.Err == nil {
-				refs = append(refs, private.TopicRef{Name: o.Topic, ID: ops.TopicID(topics[i].TopicID)})
+				refs = append(refs, kctlmsg.TopicRef{Name: o.Topic, ID: ops.TopicID(topics[i].TopicID)})
 			}
 			return onOutcome(o)
 		})

@@ -14,7 +14,7 @@ import (
 // warnOfLongWaits tells at once if a share group's new settings put its records at risk. If the
 // group cannot be measured, that is left to its diagnosis.
 func warnOfLongWaits(ctx context.Context, c ops.Client, changes []ops.Alteration) {
-	q := private.LagsRequest{Progress: true}
+	q := kctlmsg.LagsRequest{Progress: true}
 	for _, a := range changes {
 		if a.Resource.Scope() == config.ScopeGroup && strings.Contains(a.Key, "share.") {
 			q.Groups = append(q.Groups, a.Resource.Name)
@@ -26,7 +26,7 @@ func warnOfLongWaits(ctx context.Context, c ops.Client, changes []ops.Alteration
 	q.Groups = slices.Compact(q.Groups)
 	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 	defer cancel()
-	lags, _ := private.GroupLags.Call(ctx, ops.Optional(c.Kafka), q)
+	lags, _ := kctlmsg.GroupLags.Call(ctx, ops.Optional(c.Kafka), q)
 	for _, p := range lags.Progress {
 		for _, s := range health.DiagnoseGroup(p) {
 			if s.Reason == health.ReasonLossImminent {

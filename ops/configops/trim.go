@@ -59,14 +59,14 @@ func Trim(ctx context.Context, c ops.Client, topic string, where ops.Position) (
 		AlwaysShowLosses: true, ApprovalWord: topic,
 		Precheck: func(ctx context.Context) error {
 			if ops.Forbidden(ctx, c.Kafka, acl.Delete, acl.Topic, topic)[topic] {
-				return fault.Wrap("topic "+topic, ops.MissingPermission(acl.Delete, acl.Topic))
+				return operr.Wrap("topic "+topic, ops.MissingPermission(acl.Delete, acl.Topic))
 			}
 			return nil
 		},
 		Apply: func(ctx context.Context) error {
 			// DeleteRecords has no topic id, and the user may have spent a long time at the question.
 			if now, err := c.Topics(ctx, []string{topic}, true); err == nil && now[0].TopicID != topics[0].TopicID {
-				return fault.Wrap("topic "+topic, ops.ErrRecreated)
+				return operr.Wrap("topic "+topic, ops.ErrRecreated)
 			}
 			return trim(ctx, c, rows)
 		},
@@ -77,15 +77,15 @@ func Trim(ctx context.Context, c ops.Client, topic string, where ops.Position) (
 // fails too. The error says how to free space instead.
 func checkTrimmable(t kmsg.MetadataResponseTopic, policy []ops.ConfigRow) error {
 	if t.IsInternal {
-		return &fault.Error{
-			Kind: fault.Precondition, Text: "topic " + *t.Topic + " is internal and cannot be trimmed",
+		return &operr.Error{
+			Kind: operr.Precondition, Text: "topic " + *t.Topic + " is internal and cannot be trimmed",
 			Advice: "internal topics shrink through compaction; `kctl group delete` removes the offsets of unused groups",
 		}
 	}
 	for _, r := range policy {
 		if r.Value != nil && strings.Contains(*r.Value, "compact") && !strings.Contains(*r.Value, "delete") {
-			return &fault.Error{
-				Kind: fault.Precondition,
+			return &operr.Error{
+				Kind: operr.Precondition,
 				Text: "topic " + *t.Topic + " is compacted and cannot be trimmed, because that would delete the " +
 					"latest value of some keys",
 				Advice: "write tombstones, or allow deletion with `kctl topic alter " + humanize.ShellQuote(*t.Topic) +
@@ -110,8 +110,8 @@ func trimRows(ctx context.Context, c ops.Client, t kmsg.MetadataResponseTopic, w
 		switch to, chosen := targets[g.TopicPartition]; {
 		case !chosen:
 		case to > g.End:
-			return nil, &fault.Error{
-				Kind: fault.Invalid, Text: fmt.Sprintf("%s ends at offset %d, before the requested offset %d",
+			return nil, &operr.Error{
+				Kind: operr.Invalid, Text: fmt.Sprintf("%s ends at offset %d, before the requested offset %d",
 					g.TopicPartition, g.End, to),
 				Advice: humanize.Command("`kctl topic describe %s --partitions`", g.Topic) + " shows the start and end offsets",
 			}
@@ -137,12 +137,12 @@ func trim(ctx context.Context, c ops.Client, rows []TrimRow) error {
 		switch outcome, sent := trimmed[r.TopicPartition]; {
 		case outcome.Err != nil:
 			rows[i].Status, rows[i].NewStart = ops.Failed, r.Start
-			errs = append(errs, fault.Wrap(r.String(), outcome.Err))
+			errs = append(errs, operr.Wrap(r.String(), outcome.Err))
 		case sent:
 			rows[i].Status, rows[i].NewStart = ops.Done, outcome.Start
 		}
 	}
-	return fault.Join(errs...)
+	return operr.Join(errs...)
 }
 
 // freedByTrim says how much space a trim will free, and when.

@@ -57,7 +57,7 @@ func usageLines(topic string, u *ops.Usage, writers ops.Writers, now time.Time) 
 	return []string{written, "groups of " + topic + ": " + consumed}
 }
 
-func producerText(w private.ProducerStats) string {
+func producerText(w kctlmsg.ProducerStats) string {
 	if w.WroteAgoMs < 0 {
 		return ops.ClientText(w.Client) + " (all writes rejected)"
 	}

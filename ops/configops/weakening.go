@@ -26,7 +26,7 @@ func ValuesForOmitted(ctx context.Context, c ops.Client, topic string, named []s
 			c.Warn("topic %s: omitting %s %s", topic, key, harm)
 		}
 	}
-	return chosen, fault.Wrap("topic "+topic, err)
+	return chosen, operr.Wrap("topic "+topic, err)
 }
 
 // WarnOfWeakening names the protections that are lost by an unset. Call it before the change.
@@ -48,7 +48,7 @@ func WarnOfWeakening(ctx context.Context, c ops.Client, changes []ops.Alteration
 			c.Warn("%s: unsetting %s %s", a.Resource, a.Key, harm)
 		} else if err != nil {
 			c.Warn("%s: cannot determine whether unsetting %s reduces data safety or security: %s",
-				a.Resource, a.Key, fault.Text(err))
+				a.Resource, a.Key, operr.Text(err))
 		}
 	}
 }
@@ -89,8 +89,8 @@ func describe(ctx context.Context, c ops.Client, of ops.Resource) (settings, err
 	req.IncludeSynonyms = true
 	resp, err := req.RequestWith(ctx, c.RequestorFor(c.Kafka))
 	if err != nil || len(resp.Resources) == 0 {
-		return nil, cmp.Or(err, fault.ErrNoResult)
+		return nil, cmp.Or(err, operr.ErrNoResult)
 	}
 	r := resp.Resources[0]
-	return r.Configs, fault.FromCode(r.ErrorCode, r.ErrorMessage)
+	return r.Configs, operr.FromCode(r.ErrorCode, r.ErrorMessage)
 }

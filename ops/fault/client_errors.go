@@ -1,4 +1,4 @@
-package fault
+package operr
 
 import (
 	"errors"
@@ -50,7 +50,7 @@ func IsTooLong(err error) bool {
 	return err != nil && strings.Contains(err.Error(), fieldTooLongText)
 }
 
-var errorCode = pattern.New(`\b[A-Z][A-Z_]+( \(-?\d+\))?: `)
+var errorCode = lazyregexp.New(`\b[A-Z][A-Z_]+( \(-?\d+\))?: `)
 
 // WithoutCodes is Reword for a page. It also removes the names of FromCode's error codes, and keeps the
 // descriptions that follow them.

@@ -1,6 +1,6 @@
-// Package fault describes why an operation failed. kctl turns a fault into an exit status and the
+// Package operr describes why an operation failed. kctl turns a fault into an exit status and the
 // console into an HTTP status, so the operations need to know neither.
-package fault
+package operr
 
 import (
 	"errors"

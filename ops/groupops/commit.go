@@ -27,7 +27,7 @@ func ChangesByGroup(changes []OffsetChange) map[string][]*OffsetChange {
 // RequireNoMembers returns an error if any of the groups has members. Callers use it before they
 // change the first group.
 func RequireNoMembers(ctx context.Context, c ops.Client, groups []string) error {
-	return fault.ForEach(groups, func(group string) error {
+	return operr.ForEach(groups, func(group string) error {
 		if n, _ := CountMembers(ctx, c, group); n > 0 { // the commit reports a group that cannot be reached
 			return hasMembersError(group, nil)
 		}
@@ -36,8 +36,8 @@ func RequireNoMembers(ctx context.Context, c ops.Client, groups []string) error 
 }
 
 func hasMembersError(group string, cause error) error {
-	return &fault.Error{
-		Kind: fault.Precondition, Text: "group " + group + " has members, so its offsets cannot be changed",
+	return &operr.Error{
+		Kind: operr.Precondition, Text: "group " + group + " has members, so its offsets cannot be changed",
 		Err: cause,
 		Advice: "stop the group's consumers first: " + humanize.Command("`kctl group members %s`", group) + " lists " +
 			"them, and " + humanize.Command("`kctl group wait %s --state Empty`", group) + " waits until they have " +
@@ -47,7 +47,7 @@ func hasMembersError(group string, cause error) error {
 
 func CommitChanges(ctx context.Context, c ops.Client, changes []OffsetChange) error {
 	byGroup := ChangesByGroup(changes)
-	return fault.ForEach(slices.Sorted(maps.Keys(byGroup)), func(group string) error {
+	return operr.ForEach(slices.Sorted(maps.Keys(byGroup)), func(group string) error {
 		var first error // every move needs its status, so a failure does not end the loop
 		size := func(m *OffsetChange) int { return len(group) + len(m.Topic) + len(m.metadata) }
 		for _, some := range ops.Chunks(byGroup[group], size) {
@@ -81,15 +81,15 @@ func commitGroup(ctx context.Context, c ops.Client, group string, changes []*Off
 		m.restored = m.restored || share
 		m.MarkSucceeded("done")
 		r, ok := resp.Lookup(m.Topic, m.Partition)
-		if own := fault.ItemError(ok, r.Err, err); own != nil {
-			m.Status, m.Note, err = "failed", fault.Text(own), cmp.Or(err, own)
+		if own := operr.ItemError(ok, r.Err, err); own != nil {
+			m.Status, m.Note, err = "failed", operr.Text(own), cmp.Or(err, own)
 		}
 	}
 	if errors.Is(err, kerr.UnknownMemberID) || errors.Is(err, kerr.IllegalGeneration) || errors.Is(err, kerr.RebalanceInProgress) ||
 		errors.Is(err, kerr.StaleMemberEpoch) || errors.Is(err, kerr.NonEmptyGroup) {
 		return hasMembersError(group, err)
 	}
-	return fault.Wrap("group "+group, err)
+	return operr.Wrap("group "+group, err)
 }
 
 // Commit gives groups new offsets, and sets the status of each move. A dry run only warns of

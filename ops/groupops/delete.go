@@ -19,7 +19,7 @@ func Delete(ctx context.Context, c ops.Client, names ...string) map[string]error
 	out := map[string]error{}
 	for _, name := range names {
 		r, found := resp[name]
-		out[name] = fault.ItemError(found, r.Err, err)
+		out[name] = operr.ItemError(found, r.Err, err)
 	}
 	return out
 }
@@ -41,14 +41,14 @@ func Deletion(c ops.Client, names []string, ifExists bool, accepted func(name st
 			groups, err = DescribeGroups(ctx, c, []string{name})
 		}
 		if err == nil && len(groups[0].Members) > 0 {
-			return fault.Wrap("group "+name, fault.WithMessage(kerr.NonEmptyGroup,
+			return operr.Wrap("group "+name, operr.WithMessage(kerr.NonEmptyGroup,
 				"a group with members cannot be deleted; stop its consumers first"))
 		}
 		return err
 	}
 	collect := func(outcome func(name string) error) error {
 		n := 0
-		err := fault.ForEach(names, func(name string) error {
+		err := operr.ForEach(names, func(name string) error {
 			err := outcome(name)
 			switch missing := errors.Is(err, kerr.GroupIDNotFound); {
 			case missing && !ifExists:
@@ -76,7 +76,7 @@ func Deletion(c ops.Client, names []string, ifExists bool, accepted func(name st
 				}
 			}
 			if len(lines) == 0 {
-				return nil, fault.ForEach(names, MissingGroup)
+				return nil, operr.ForEach(names, MissingGroup)
 			}
 			return lines, nil
 		},
@@ -85,7 +85,7 @@ func Deletion(c ops.Client, names []string, ifExists bool, accepted func(name st
 			forbidden := ops.Forbidden(ctx, c.Kafka, acl.Delete, acl.Group, names...)
 			for _, name := range names {
 				if forbidden[name] {
-					rejections = append(rejections, fault.Wrap("group "+name, ops.MissingPermission(acl.Delete, acl.Group)))
+					rejections = append(rejections, operr.Wrap("group "+name, ops.MissingPermission(acl.Delete, acl.Group)))
 				} else if err := predict(ctx, name); errors.Is(err, kerr.NonEmptyGroup) {
 					rejections = append(rejections, err)
 				}
@@ -97,7 +97,7 @@ func Deletion(c ops.Client, names []string, ifExists bool, accepted func(name st
 		},
 		Apply: func(ctx context.Context) error {
 			outcomes := Delete(ctx, c, names...)
-			return collect(func(name string) error { return fault.Wrap("group "+name, outcomes[name]) })
+			return collect(func(name string) error { return operr.Wrap("group "+name, outcomes[name]) })
 		},
 	}
 }

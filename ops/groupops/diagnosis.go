@@ -30,8 +30,8 @@ func Explain(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
 	defer cancel()
 	missing, broker := "the group's coordinator is loading, busy or unreachable", groups[0].Coordinator
 	for _, some := range ops.Chunks(names, ops.NameSize) {
-		q := private.LagsRequest{Progress: true, Groups: some}
-		lags, err := private.GroupLags.Call(ctx, ops.Optional(c.Broker(broker)), q)
+		q := kctlmsg.LagsRequest{Progress: true, Groups: some}
+		lags, err := kctlmsg.GroupLags.Call(ctx, ops.Optional(c.Broker(broker)), q)
 		if err != nil {
 			missing = ops.UnavailableReason(broker, err)
 			break
@@ -53,8 +53,8 @@ func Explain(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
 	}
 }
 
-func explainFromLags(lags private.Lags, groups []ConsumerGroup) {
-	observed := map[string]private.GroupProgress{}
+func explainFromLags(lags kctlmsg.Lags, groups []ConsumerGroup) {
+	observed := map[string]kctlmsg.GroupProgress{}
 	for _, p := range lags.Progress {
 		observed[p.Group] = p
 	}
@@ -67,15 +67,15 @@ func explainFromLags(lags private.Lags, groups []ConsumerGroup) {
 
 // progress describes the group from a single measurement through Kafka's protocol, without the
 // coordinator's observations.
-func (g *ConsumerGroup) progress(now time.Time) private.GroupProgress {
-	out := private.GroupProgress{Group: g.ID, AtMs: now.UnixMilli(), Members: len(g.Members)}
+func (g *ConsumerGroup) progress(now time.Time) kctlmsg.GroupProgress {
+	out := kctlmsg.GroupProgress{Group: g.ID, AtMs: now.UnixMilli(), Members: len(g.Members)}
 	for _, p := range g.CountedPartitions() { // sorted
 		if n := len(out.Topics); n == 0 || out.Topics[n-1].Topic != p.Topic {
 			reads := slices.ContainsFunc(g.Members, func(m GroupMember) bool { return len(m.Topics[p.Topic]) > 0 })
 			// Assignments are incomplete during a rebalance, so every topic then counts as
 			// subscribed. A row without a topic comes from FillTotals, and stands for all topics.
 			reads = reads || len(g.Members) > 0 && (g.State != "Stable" || p.Topic == "")
-			out.Topics = append(out.Topics, private.TopicProgress{Topic: p.Topic, Subscribed: reads, Unobserved: true})
+			out.Topics = append(out.Topics, kctlmsg.TopicProgress{Topic: p.Topic, Subscribed: reads, Unobserved: true})
 		}
 		t := &out.Topics[len(out.Topics)-1]
 		if p.at != nil {

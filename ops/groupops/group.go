@@ -51,7 +51,7 @@ type ConsumerGroup struct {
 	Topology     *Topology // of a streams group
 	Members      []GroupMember
 	Partitions   []GroupPartition
-	Rebalances   []private.Rebalance
+	Rebalances   []kctlmsg.Rebalance
 	Topics       int                // topics with an offset or an assignment
 	Changelogs   []string           // topics that are excluded from the totals; see lag.TopicUse.IsChangelog
 	FormerTopics []string           // also excluded: the group has stopped consuming them
@@ -172,7 +172,7 @@ func ListGroups(ctx context.Context, c ops.Client) (listed kadm.ListedGroups, er
 }
 
 func MissingGroup(name string) error {
-	return &fault.Error{
+	return &operr.Error{
 		Text: "group " + name, Err: kerr.GroupIDNotFound,
 		Advice: "`kctl group list` shows the existing groups",
 	}

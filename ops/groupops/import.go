@@ -41,7 +41,7 @@ func (f OffsetsFile) ForGroup(group string) (map[ops.TopicPartition]SavedOffset,
 	for _, source := range sources {
 		for _, r := range f[source] {
 			if old, twice := out[r.TopicPartition()]; twice && old.Offset != r.Offset {
-				return nil, fault.Invalidf("lines %d and %d specify conflicting offsets for group %s in %s: %d and %d",
+				return nil, operr.Invalidf("lines %d and %d specify conflicting offsets for group %s in %s: %d and %d",
 					old.Line, r.Line, group, r.TopicPartition(), old.Offset,
 					r.Offset)
 			}
@@ -106,10 +106,10 @@ func PlanImport(ctx context.Context, c ops.Client, file OffsetsFile, groups []st
 				m.Note = "not checked: the leader did not respond"
 			} else {
 				m.Status, m.Note = "failed", "no such topic or partition"
-				errs = append(errs, fault.Wrap(fmt.Sprintf("line %d", rows[tp].Line), ops.MissingPartition(tp)))
+				errs = append(errs, operr.Wrap(fmt.Sprintf("line %d", rows[tp].Line), ops.MissingPartition(tp)))
 			}
 			changes = append(changes, m)
 		}
 	}
-	return changes, fault.Wrap("nothing was changed", fault.Join(errs...))
+	return changes, operr.Wrap("nothing was changed", operr.Join(errs...))
 }

@@ -92,7 +92,7 @@ func (m *LagMeter) fillPartitions(ctx context.Context, c ops.Client,
 }
 
 // measuredPartitions returns the partitions in which the coordinator has found the time lag.
-func measuredPartitions(report private.Group) map[ops.TopicPartition]bool {
+func measuredPartitions(report kctlmsg.Group) map[ops.TopicPartition]bool {
 	measured := map[ops.TopicPartition]bool{}
 	for _, r := range report.Partitions {
 		measured[ops.TopicPartition{Topic: r.Topic, Partition: r.Partition}] = hasTimeLag(r)
@@ -101,7 +101,7 @@ func measuredPartitions(report private.Group) map[ops.TopicPartition]bool {
 }
 
 // hasTimeLag reports whether the leader has searched for the next record, and has found its age.
-func hasTimeLag(r private.GroupLag) bool { return r.Next != nil && r.TimeLagMs >= 0 }
+func hasTimeLag(r kctlmsg.GroupLag) bool { return r.Next != nil && r.TimeLagMs >= 0 }
 
 // fillRows gives the groups a row for each partition of their topics, and returns the logs of those
 // partitions. End offsets are fetched after committed offsets, so that a group which is reading is
@@ -150,7 +150,7 @@ func fillOffsets(ctx context.Context, c ops.Client, groups []ConsumerGroup) (err
 			g.Partitions, err = sharePartitions(ctx, c, g)
 		}
 		if err != nil {
-			return fault.Wrap("group "+g.ID, err)
+			return operr.Wrap("group "+g.ID, err)
 		}
 	}
 	return nil
@@ -234,7 +234,7 @@ func (p *GroupPartition) setPosition(at lag.Position, now time.Time) {
 // applyReport prefers the coordinator's measurement to this client's, because it needs no permission
 // to read the topic, and uses the clock that the console and the metrics use. If the coordinator
 // has not found the next record, this client's search counts.
-func (p *GroupPartition) applyReport(r private.GroupLag, now time.Time) {
+func (p *GroupPartition) applyReport(r kctlmsg.GroupLag, now time.Time) {
 	searched := p.at != nil && !p.at.Searching() && r.RewindTo == nil
 	queue := lag.NewShareQueue(r.Deferred)
 	queue.Discarded = r.Discarded

@@ -47,7 +47,7 @@ func (m *LagMeter) Groups(ctx context.Context, c ops.Client, names []string) ([]
 
 // coordinatorReport is a coordinator's report on a group, or the reason why there is none.
 type coordinatorReport struct {
-	private.Group
+	kctlmsg.Group
 	err error
 }
 
@@ -65,13 +65,13 @@ func askCoordinators(ctx context.Context, c ops.Client, groups []ConsumerGroup) 
 		wg.Go(func() { // so that a slow coordinator does not use up the time of the others
 			for _, some := range ops.Chunks(names, ops.NameSize) {
 				coordinator := ops.Optional(c.Broker(id))
-				a, err := private.DescribeGroups.Call(ctx, coordinator, private.GroupsRequest{Groups: some})
+				a, err := kctlmsg.DescribeGroups.Call(ctx, coordinator, kctlmsg.GroupsRequest{Groups: some})
 				if err == nil && len(a.Groups) == 1 { // a busy broker returns one failure for all groups
 					err = a.Groups[0].Err()
 				}
 				mu.Lock()
 				for _, name := range some {
-					reports[name] = coordinatorReport{err: cmp.Or(err, fault.ErrNoResult)}
+					reports[name] = coordinatorReport{err: cmp.Or(err, operr.ErrNoResult)}
 				}
 				for _, r := range a.Groups {
 					reports[r.Group] = coordinatorReport{r, r.Err()}

@@ -21,10 +21,10 @@ const manyGroups = 100
 // can, and measures the other groups through Kafka's protocol. That is needed with Apache Kafka, or
 // a leader that does not answer.
 func FillTotals(ctx context.Context, c ops.Client, groups []ConsumerGroup) error {
-	var lags private.Lags
+	var lags kctlmsg.Lags
 	if len(groups) > manyGroups {
 		coordinator := ops.Optional(c.Broker(groups[0].Coordinator))
-		lags, _ = private.GroupLags.Call(ctx, coordinator, private.LagsRequest{Progress: true})
+		lags, _ = kctlmsg.GroupLags.Call(ctx, coordinator, kctlmsg.LagsRequest{Progress: true})
 		if lags.LeftOut > 0 {
 			addOmittedGroups(ctx, c, &lags, groups)
 		}
@@ -57,7 +57,7 @@ func FillTotals(ctx context.Context, c ops.Client, groups []ConsumerGroup) error
 }
 
 // addOmittedGroups asks the coordinators by name for the groups that their budget has not reached.
-func addOmittedGroups(ctx context.Context, c ops.Client, lags *private.Lags, groups []ConsumerGroup) {
+func addOmittedGroups(ctx context.Context, c ops.Client, lags *kctlmsg.Lags, groups []ConsumerGroup) {
 	const perRequest = 500
 	byCoordinator := map[int32][]string{}
 	for _, g := range groups {
@@ -67,8 +67,8 @@ func addOmittedGroups(ctx context.Context, c ops.Client, lags *private.Lags, gro
 	}
 	for id, names := range byCoordinator {
 		for some := range slices.Chunk(names, perRequest) {
-			q := private.LagsRequest{Progress: true, Groups: some}
-			more, err := private.GroupLags.Call(ctx, c.Kafka.Broker(int(id)), q)
+			q := kctlmsg.LagsRequest{Progress: true, Groups: some}
+			more, err := kctlmsg.GroupLags.Call(ctx, c.Kafka.Broker(int(id)), q)
 			if err != nil {
 				break // the caller measures them through Kafka's protocol
 			}
@@ -116,7 +116,7 @@ func (g *ConsumerGroup) Discarded() *int64 {
 	return ifKnown(g.total(func(p GroupPartition) int64 { return orUnknown(p.Discarded) }).Sum())
 }
 
-// DiscardedIsUpperBound reports whether Discarded is an upper bound; see private.DiscardedRecords.IsUpperBound.
+// DiscardedIsUpperBound reports whether Discarded is an upper bound; see kctlmsg.DiscardedRecords.IsUpperBound.
 func (g *ConsumerGroup) DiscardedIsUpperBound() bool {
 	return slices.ContainsFunc(g.Partitions, func(p GroupPartition) bool { return p.upperBound })
 }

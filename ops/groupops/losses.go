@@ -19,19 +19,19 @@ import (
 // Loss is what a group has lost of one topic, and has gone past.
 type Loss struct {
 	Group, Topic string
-	private.MissedRecords
+	kctlmsg.MissedRecords
 }
 
 // storedProgress asks a group's coordinator what it knows of the group's past.
-func storedProgress(ctx context.Context, c ops.Client, group string) (none private.GroupProgress, _ error) {
+func storedProgress(ctx context.Context, c ops.Client, group string) (none kctlmsg.GroupProgress, _ error) {
 	groups, err := DescribeGroups(ctx, c, []string{group})
 	if err != nil {
 		return none, err
 	}
-	q := private.LagsRequest{Progress: true, Groups: []string{group}}
-	lags, err := private.GroupLags.Call(ctx, c.RequestorFor(c.Broker(groups[0].Coordinator)), q)
+	q := kctlmsg.LagsRequest{Progress: true, Groups: []string{group}}
+	lags, err := kctlmsg.GroupLags.Call(ctx, c.RequestorFor(c.Broker(groups[0].Coordinator)), q)
 	if err != nil || len(lags.Progress) == 0 {
-		return none, fault.Wrap("group "+group, cmp.Or[error](err, kerr.CoordinatorNotAvailable))
+		return none, operr.Wrap("group "+group, cmp.Or[error](err, kerr.CoordinatorNotAvailable))
 	}
 	return lags.Progress[0], nil
 }
@@ -40,16 +40,16 @@ func storedProgress(ctx context.Context, c ops.Client, group string) (none priva
 func Losses(ctx context.Context, c ops.Client, group string) (losses []Loss, _ error) {
 	progress, err := storedProgress(ctx, c, group)
 	// A share group's loss can be dismissed only once its leader has given it a time.
-	uncounted := func(t private.TopicProgress) bool { return t.Queue.Uncounted > 0 }
+	uncounted := func(t kctlmsg.TopicProgress) bool { return t.Queue.Uncounted > 0 }
 	for err == nil && slices.ContainsFunc(progress.Topics, uncounted) {
-		tick.Sleep(ctx.Done(), 100*time.Millisecond)
+		timeutil.Sleep(ctx.Done(), 100*time.Millisecond)
 		progress, err = storedProgress(ctx, c, group)
 	}
 	if err != nil {
 		return nil, err
 	}
 	if progress.Hidden { // a dismissal covers all topics
-		return nil, fault.Wrap("a topic of group "+group, kerr.TopicAuthorizationFailed)
+		return nil, operr.Wrap("a topic of group "+group, kerr.TopicAuthorizationFailed)
 	}
 	for _, t := range progress.Topics {
 		if t.Missed.Records > 0 {
@@ -66,7 +66,7 @@ func Losses(ctx context.Context, c ops.Client, group string) (losses []Loss, _ e
 
 // Dismissal ends the telling of a group's losses. One that was noticed after them stays.
 func Dismissal(c ops.Client, group string, losses []Loss) ops.Change {
-	var all private.MissedRecords
+	var all kctlmsg.MissedRecords
 	for _, l := range losses {
 		all.Add(l.MissedRecords, 0)
 	}
@@ -75,9 +75,9 @@ func Dismissal(c ops.Client, group string, losses []Loss) ops.Change {
 		if err != nil {
 			return err
 		}
-		q := private.DismissGroupLossesRequest{Group: group, ThroughMs: all.LastMs}
-		done, err := private.DismissGroupLosses.Call(ctx, c.Kafka.Broker(int(groups[0].Coordinator)), q)
-		return fault.Wrap("group "+group, cmp.Or(err, fault.FromCode(done.Code, &done.Reason)))
+		q := kctlmsg.DismissGroupLossesRequest{Group: group, ThroughMs: all.LastMs}
+		done, err := kctlmsg.DismissGroupLosses.Call(ctx, c.Kafka.Broker(int(groups[0].Coordinator)), q)
+		return operr.Wrap("group "+group, cmp.Or(err, operr.FromCode(done.Code, &done.Reason)))
 	}
 	return ops.Change{
 		ApprovalWord: group, Losses: ops.KnownLosses(humanize.Count(all.Records, "lost record") + " will no longer be reported"),

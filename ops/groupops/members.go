@@ -108,7 +108,7 @@ func unlistedGroupError(ctx context.Context, c ops.Client, name string) error {
 	// would create the offsets topic.
 	resp, err := req.RequestWith(ctx, c.Kafka.SeedBrokers()[0])
 	if err == nil && len(resp.Groups) == 1 && resp.Groups[0].ErrorCode == kerr.GroupAuthorizationFailed.Code {
-		return fault.Wrap("group "+name, kerr.GroupAuthorizationFailed)
+		return operr.Wrap("group "+name, kerr.GroupAuthorizationFailed)
 	}
 	return MissingGroup(name)
 }
@@ -140,10 +140,10 @@ func RequireType(ctx context.Context, c ops.Client, kind string, names []string)
 	if err != nil {
 		return err
 	}
-	return fault.ForEach(names, func(name string) error {
+	return operr.ForEach(names, func(name string) error {
 		if g, ok := listed[name]; ok && TypeOf(g) != kind {
-			return &fault.Error{
-				Kind: fault.Precondition, Text: "group " + name + " is a " + TypeOf(g) + " group, not a " + kind + " group",
+			return &operr.Error{
+				Kind: operr.Precondition, Text: "group " + name + " is a " + TypeOf(g) + " group, not a " + kind + " group",
 				Advice: "`kctl group` supports all group types",
 			}
 		}
@@ -178,8 +178,8 @@ func describeClassic(ctx context.Context, c ops.Client, groups []*ConsumerGroup)
 	described, err := ops.InChunks(ctx, c.Admin.DescribeGroups, idsOf(groups))
 	for _, g := range groups {
 		d, ok := described[g.ID]
-		if err := fault.ItemError(ok, d.Err, err); err != nil {
-			return fault.Wrap("group "+g.ID, err)
+		if err := operr.ItemError(ok, d.Err, err); err != nil {
+			return operr.Wrap("group "+g.ID, err)
 		}
 		g.State, g.ProtocolType, g.Assignor = d.State, cmp.Or(d.ProtocolType, g.ProtocolType), d.Protocol
 		for _, m := range d.Members {
@@ -202,8 +202,8 @@ func describeConsumer(ctx context.Context, c ops.Client, groups []*ConsumerGroup
 	described, err := ops.InChunks(ctx, c.Admin.DescribeConsumerGroups, idsOf(groups))
 	for _, g := range groups {
 		d, ok := described[g.ID]
-		if err := fault.ItemError(ok, d.Err, err); err != nil {
-			return fault.Wrap("group "+g.ID, err)
+		if err := operr.ItemError(ok, d.Err, err); err != nil {
+			return operr.Wrap("group "+g.ID, err)
 		}
 		g.State, g.Assignor, g.Epoch, g.TargetEpoch = d.State, d.AssignorName, &d.Epoch, &d.AssignmentEpoch
 		g.subscriptions = d.SubscribedTopics()

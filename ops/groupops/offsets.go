@@ -36,7 +36,7 @@ func FetchOffsets(ctx context.Context, c ops.Client, group string) (fetched kadm
 func fetchError(fetched kadm.OffsetResponses) error {
 	for _, o := range fetched.Sorted() {
 		if o.Err != nil && !errors.Is(o.Err, kerr.UnknownTopicOrPartition) && !errors.Is(o.Err, kerr.UnknownTopicID) {
-			return fault.Wrap(ops.TopicPartition{Topic: o.Topic, Partition: o.Partition}.String(), o.Err)
+			return operr.Wrap(ops.TopicPartition{Topic: o.Topic, Partition: o.Partition}.String(), o.Err)
 		}
 	}
 	return nil
@@ -50,7 +50,7 @@ func CommittedOffsets(ctx context.Context, c ops.Client, group string) (map[ops.
 		return out, nil
 	}
 	if err != nil {
-		return nil, fault.Wrap("group "+group, err)
+		return nil, operr.Wrap("group "+group, err)
 	}
 	fetched.Each(func(o kadm.OffsetResponse) {
 		if o.Err == nil && o.At >= 0 {
@@ -67,7 +67,7 @@ func ResumeOffsets(ctx context.Context, c ops.Client, group string,
 ) (map[ops.TopicPartition]int64, error) {
 	fetched, err := FetchOffsets(ctx, c, group)
 	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
-		return nil, fault.Wrap("group "+group, err)
+		return nil, operr.Wrap("group "+group, err)
 	}
 	out := map[ops.TopicPartition]int64{}
 	var epochs kadm.OffsetForLeaderEpochRequest

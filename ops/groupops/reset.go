@@ -126,8 +126,8 @@ func PlanReset(ctx context.Context, c ops.Client, r Reset) ([]OffsetChange, erro
 		if want, ok := to[g.TopicPartition]; ok {
 			changes = append(changes, newOffsetChange(r.Group, g.TopicPartition, have, want).clampedTo(g))
 		} else if !explicit {
-			return nil, &fault.Error{
-				Kind: fault.Precondition, Text: fmt.Sprintf("the group has no committed offset for %s, so a relative "+
+			return nil, &operr.Error{
+				Kind: operr.Precondition, Text: fmt.Sprintf("the group has no committed offset for %s, so a relative "+
 					"offset cannot be applied", g),
 			}
 		}
@@ -164,7 +164,7 @@ func partitionsToReset(ctx context.Context, c ops.Client, have map[ops.TopicPart
 		topics = slices.Sorted(maps.Keys(known))
 	}
 	if len(topics) == 0 {
-		return nil, noOffsetsError(fault.NotFound)
+		return nil, noOffsetsError(operr.NotFound)
 	}
 	logs, err := c.Logs(ctx, topics, kgo.ReadUncommitted())
 	if err != nil {
@@ -180,10 +180,10 @@ func partitionsToReset(ctx context.Context, c ops.Client, have map[ops.TopicPart
 				continue
 			}
 			if len(have) == 0 {
-				return nil, noOffsetsError(fault.Precondition)
+				return nil, noOffsetsError(operr.Precondition)
 			}
-			return nil, &fault.Error{
-				Kind: fault.Precondition, Text: fmt.Sprintf("the group has no committed offset for %s", g),
+			return nil, &operr.Error{
+				Kind: operr.Precondition, Text: fmt.Sprintf("the group has no committed offset for %s", g),
 				Advice: "add --allow-new-topics to set an offset for this partition anyway",
 			}
 		}
@@ -195,15 +195,15 @@ func partitionsToReset(ctx context.Context, c ops.Client, have map[ops.TopicPart
 	for topic, wanted := range only {
 		for _, p := range wanted {
 			if !slices.ContainsFunc(out, func(g ops.PartitionLog) bool { return g.Topic == topic && g.Partition == p }) {
-				return nil, &fault.Error{Kind: fault.NotFound, Text: fmt.Sprintf("topic %s has no partition %d", topic, p)}
+				return nil, &operr.Error{Kind: operr.NotFound, Text: fmt.Sprintf("topic %s has no partition %d", topic, p)}
 			}
 		}
 	}
 	return out, nil
 }
 
-func noOffsetsError(kind fault.Kind) error {
-	return &fault.Error{
+func noOffsetsError(kind operr.Kind) error {
+	return &operr.Error{
 		Kind: kind, Text: "the group has no committed offsets",
 		Advice: "check the group name with `kctl group list`; for a new group, specify --topic and --allow-new-topics",
 	}
@@ -236,9 +236,9 @@ func resetTargets(ctx context.Context, c ops.Client, target string, have map[ops
 	} else if err != nil {
 		return nil, false, ErrTarget
 	}
-	if at, err := timetext.Time(target, c.Now()); ops.IsTime(target) && err == nil && at.After(c.Now()) {
+	if at, err := timeparse.Time(target, c.Now()); ops.IsTime(target) && err == nil && at.After(c.Now()) {
 		hint := ""
-		if timetext.HasNoZone(target) {
+		if timeparse.HasNoZone(target) {
 			hint = "; times without a time zone are interpreted as UTC"
 		}
 		c.Warn("%s is in the future, so the group will skip its backlog%s", target, hint)
@@ -248,7 +248,7 @@ func resetTargets(ctx context.Context, c ops.Client, target string, have map[ops
 }
 
 // ErrTarget means that a target does not follow TargetGrammar.
-var ErrTarget = fault.Invalidf("expected %s", TargetGrammar)
+var ErrTarget = operr.Invalidf("expected %s", TargetGrammar)
 
 // TargetGrammar lists the forms of Reset.Target. For the last two forms, the caller reads the
 // offsets itself and puts them into Reset.Copied.

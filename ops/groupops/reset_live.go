@@ -29,10 +29,10 @@ const LiveEffect = "The members are removed from the group, rejoin automatically
 // stores the offsets in one step. All moves succeed or fail together.
 func CommitLive(c ops.Client, group string, changes []OffsetChange) ops.Change {
 	return ops.ValidatedChange(func(ctx context.Context, dry bool) error {
-		q := private.ResetGroupRequest{Group: group, DryRun: dry}
+		q := kctlmsg.ResetGroupRequest{Group: group, DryRun: dry}
 		for _, m := range changes {
 			q.Offsets = append(q.Offsets,
-				private.ResetOffset{Topic: m.Topic, Partition: m.Partition, Offset: m.To, Expected: m.expected})
+				kctlmsg.ResetOffset{Topic: m.Topic, Partition: m.Partition, Offset: m.To, Expected: m.expected})
 		}
 		q.Offsets = append(q.Offsets, keepUncommitted(ctx, c, group, changes)...)
 		a, err := resetLive(ctx, c, q)
@@ -109,17 +109,17 @@ func awaitRejoin(ctx context.Context, c ops.Client, group string, removed int) {
 // keepUncommitted is for the partitions that members hold without an offset, and that are not moved.
 // After the reset, auto.offset.reset=latest would skip what is written while the members rejoin. In an
 // empty partition their position is known, so it is returned. Of the others it can only warn.
-func keepUncommitted(ctx context.Context, c ops.Client, group string, changes []OffsetChange) (keep []private.ResetOffset) {
+func keepUncommitted(ctx context.Context, c ops.Client, group string, changes []OffsetChange) (keep []kctlmsg.ResetOffset) {
 	logs, err := uncommittedLogs(ctx, c, group, changes)
 	if err != nil {
 		c.Warn("cannot check whether all of the group's partitions have a committed offset, so its members may skip "+
 			"records in any partition that has none: %s",
-			fault.Text(err))
+			operr.Text(err))
 	}
 	unknown := map[string][]string{}
 	for _, l := range logs {
 		if l.Start == l.End {
-			keep = append(keep, private.ResetOffset{Topic: l.Topic, Partition: l.Partition, Offset: l.End})
+			keep = append(keep, kctlmsg.ResetOffset{Topic: l.Topic, Partition: l.Partition, Offset: l.End})
 		} else {
 			unknown[l.Topic] = append(unknown[l.Topic], fmt.Sprint(l.Partition))
 		}
@@ -167,7 +167,7 @@ func uncommittedLogs(ctx context.Context, c ops.Client, group string, changes []
 
 // resetLive repeats the request while the coordinator changes or waits for transactions. A reset
 // that happens twice only repeats more work.
-func resetLive(ctx context.Context, c ops.Client, q private.ResetGroupRequest) (a private.ResetGroupResponse, _ error) {
+func resetLive(ctx context.Context, c ops.Client, q kctlmsg.ResetGroupRequest) (a kctlmsg.ResetGroupResponse, _ error) {
 	waited, unsure := false, false
 	again := func(err error) bool {
 		return isCoordinatorUnavailable(err) || ops.IsBrokerLost(err) || errors.Is(err, kerr.UnstableOffsetCommit)
@@ -181,8 +181,8 @@ func resetLive(ctx context.Context, c ops.Client, q private.ResetGroupRequest) (
 		if found.Err != nil {
 			return found.Err
 		}
-		a, err = private.ResetGroup.Call(ctx, c.Kafka.Broker(int(found.NodeID)), q)
-		err = cmp.Or(err, fault.FromCode(a.Code, &a.Reason))
+		a, err = kctlmsg.ResetGroup.Call(ctx, c.Kafka.Broker(int(found.NodeID)), q)
+		err = cmp.Or(err, operr.FromCode(a.Code, &a.Reason))
 		waited = errors.Is(err, kerr.UnstableOffsetCommit)
 		unsure = unsure || !q.DryRun && !waited && (again(err) || ctx.Err() != nil)
 		return err
@@ -193,22 +193,22 @@ func resetLive(ctx context.Context, c ops.Client, q private.ResetGroupRequest) (
 	case err == nil:
 		return a, nil
 	case unsure:
-		return a, &fault.Error{
+		return a, &operr.Error{
 			Text: "it is unknown whether " + about + " was reset", Err: err,
 			Advice: humanize.Command("`kctl group describe %s`", q.Group) + " shows the group's offsets",
 		}
-	case fault.IsUnsupported(err):
+	case operr.IsUnsupported(err):
 		text := about + ": cannot reset a running group, because its coordinator is not a Karst broker"
-		return a, &fault.Error{Kind: fault.Precondition, Text: text, Advice: stop}
+		return a, &operr.Error{Kind: operr.Precondition, Text: text, Advice: stop}
 	case errors.Is(err, kerr.NonEmptyGroup):
-		return a, &fault.Error{Kind: fault.Precondition, Text: about + ": " + a.Reason, Advice: stop}
+		return a, &operr.Error{Kind: operr.Precondition, Text: about + ": " + a.Reason, Advice: stop}
 	case errors.Is(err, kerr.InvalidRequest):
-		return a, &fault.Error{Kind: fault.Conflict, Text: about + " was not reset: " + a.Reason}
+		return a, &operr.Error{Kind: operr.Conflict, Text: about + " was not reset: " + a.Reason}
 	case waited:
-		return a, &fault.Error{
-			Kind: fault.Timeout, Text: about + " was not reset: " + a.Reason,
+		return a, &operr.Error{
+			Kind: operr.Timeout, Text: about + " was not reset: " + a.Reason,
 			Advice: "`kctl txn list` shows the open transactions; increase --timeout to wait for them",
 		}
 	}
-	return a, fault.Wrap(about, err)
+	return a, operr.Wrap(about, err)
 }

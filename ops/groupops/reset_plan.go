@@ -17,7 +17,7 @@ func (r Reset) Plan(ctx context.Context, c ops.Client) ([]OffsetChange, error) {
 		return nil, err
 	}
 	if len(changes) == 0 {
-		return nil, &fault.Error{Kind: fault.NotFound, Text: "none of the group's partitions match the selection"}
+		return nil, &operr.Error{Kind: operr.NotFound, Text: "none of the group's partitions match the selection"}
 	}
 	warnOfTimestamp(c, r.Target, changes)
 	if ops.Forbidden(ctx, c.Kafka, acl.Read, acl.Group, r.Group)[r.Group] {
@@ -63,8 +63,8 @@ func WithReviewedOffsets(changes []OffsetChange, reviewed map[ops.TopicPartition
 		}
 	}
 	if len(same) < len(reviewed) {
-		return nil, &fault.Error{
-			Kind: fault.Conflict, Text: "nothing was changed, because some offsets of the preview no longer exist",
+		return nil, &operr.Error{
+			Kind: operr.Conflict, Text: "nothing was changed, because some offsets of the preview no longer exist",
 		}
 	}
 	return same, nil

@@ -84,7 +84,7 @@ func TestResetIsRejectedForAGroupWithMembers(t *testing.T) {
 	}
 	defer member.Close()
 	member.PollRecords(t.Context(), 1) // returns when it has joined
-	if f, ok := errors.AsType[*fault.Error](commit(t, c, 0)); !ok || f.Kind != fault.Precondition {
+	if f, ok := errors.AsType[*operr.Error](commit(t, c, 0)); !ok || f.Kind != operr.Precondition {
 		t.Errorf("%v", f)
 	}
 	have, err := groupops.CommittedOffsets(t.Context(), c, "g")

@@ -16,8 +16,8 @@ func describeShare(ctx context.Context, c ops.Client, groups []*ConsumerGroup) e
 	described, err := ops.InChunks(ctx, c.Admin.DescribeShareGroups, idsOf(groups))
 	for _, g := range groups {
 		d, ok := described[g.ID]
-		if err := fault.ItemError(ok, d.Err, err); err != nil {
-			return fault.Wrap("group "+g.ID, err)
+		if err := operr.ItemError(ok, d.Err, err); err != nil {
+			return operr.Wrap("group "+g.ID, err)
 		}
 		g.State, g.Assignor, g.Epoch, g.TargetEpoch = d.GroupState, d.Assignor, &d.GroupEpoch, &d.AssignmentEpoch
 		g.subscriptions = d.SubscribedTopics()
@@ -32,7 +32,7 @@ func describeShare(ctx context.Context, c ops.Client, groups []*ConsumerGroup) e
 // respond.
 func isShare(ctx context.Context, c ops.Client, group string) (bool, error) {
 	err := retryCoordinator(ctx, func() error { return describeShare(ctx, c, []*ConsumerGroup{{ID: group}}) })
-	if code, ok := errors.AsType[*kerr.Error](err); ok && !code.Retriable || fault.IsUnsupported(err) {
+	if code, ok := errors.AsType[*kerr.Error](err); ok && !code.Retriable || operr.IsUnsupported(err) {
 		return false, nil
 	}
 	return err == nil, err
@@ -45,7 +45,7 @@ func shareOffsets(ctx context.Context, c ops.Client,
 	err = retryCoordinator(ctx, func() error {
 		described, err := c.Admin.DescribeShareGroupOffsets(ctx, group)
 		d, ok := described[group]
-		if err := fault.ItemError(ok, d.Err, err); err != nil {
+		if err := operr.ItemError(ok, d.Err, err); err != nil {
 			return err
 		}
 		starts, fetched = d.Offsets, kadm.OffsetResponses{}
@@ -117,7 +117,7 @@ func CheckWholeTopics(ctx context.Context, c ops.Client, group string, only map[
 		if share, err := isShare(ctx, c, group); !share {
 			return err
 		}
-		return fault.Invalidf("the offsets of share group %s can be deleted only for whole topics; use --topic %s",
+		return operr.Invalidf("the offsets of share group %s can be deleted only for whole topics; use --topic %s",
 			group, topic)
 	}
 	return nil

@@ -80,7 +80,7 @@ func (s Skip) findRecord(level Isolation, next NextRecord) (int64, error) {
 		}
 		return record, err
 	}
-	return -1, fault.Invalidf("invalid isolation level %.100q", level)
+	return -1, operr.Invalidf("invalid isolation level %.100q", level)
 }
 
 // Apply commits the offset after the record, and returns nil once the coordinator shows it. It
@@ -91,12 +91,12 @@ func (s Skip) Apply(ctx context.Context, c ops.Client) error {
 		return err
 	}
 	if err := s.expect(ctx, c, s.Committed); err != nil {
-		return fault.Wrap("nothing was skipped", err)
+		return operr.Wrap("nothing was skipped", err)
 	}
 	if err := CommitChanges(ctx, c, []OffsetChange{NewOffsetChange(s.Group, s.TopicPartition, s.To())}); err != nil {
 		return err
 	}
-	return fault.Wrap("the new offset was committed, but could not be confirmed", s.expect(ctx, c, s.To()))
+	return operr.Wrap("the new offset was committed, but could not be confirmed", s.expect(ctx, c, s.To()))
 }
 
 // Change makes the skip with Apply or, if live, while the group's consumers run.
@@ -113,7 +113,7 @@ func (s Skip) expect(ctx context.Context, c ops.Client, want int64) error {
 	now, err := s.committedNow(ctx, c)
 	if err == nil && now != want {
 		text := fmt.Sprintf("the group's offset for %s has changed from %d to %d", s.TopicPartition, want, now)
-		return &fault.Error{Kind: fault.Conflict, Text: text}
+		return &operr.Error{Kind: operr.Conflict, Text: text}
 	}
 	return err
 }
@@ -128,5 +128,5 @@ func (s Skip) committedNow(ctx context.Context, c ops.Client) (int64, error) {
 }
 
 func cannotSkip(format string, args ...any) error {
-	return &fault.Error{Kind: fault.Precondition, Text: fmt.Sprintf(format, args...)}
+	return &operr.Error{Kind: operr.Precondition, Text: fmt.Sprintf(format, args...)}
 }

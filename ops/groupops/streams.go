@@ -65,12 +65,12 @@ func describeStreams(ctx context.Context, c ops.Client, groups []*ConsumerGroup)
 		err := askCoordinator(ctx, c, g.ID, func(coordinator kmsg.Requestor) error {
 			resp, err := (&kmsg.StreamsGroupDescribeRequest{Groups: []string{g.ID}}).RequestWith(ctx, coordinator)
 			if err != nil || len(resp.Groups) == 0 {
-				return fault.ItemError(false, nil, err)
+				return operr.ItemError(false, nil, err)
 			}
 			return g.fillStreams(ctx, c, &resp.Groups[0])
 		})
 		if err != nil {
-			return fault.Wrap("group "+g.ID, err)
+			return operr.Wrap("group "+g.ID, err)
 		}
 	}
 	return nil

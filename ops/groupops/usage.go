@@ -37,7 +37,7 @@ func TopicUsage(ctx context.Context, c ops.Client, topics []kmsg.MetadataRespons
 }
 
 // groupsByTopic returns the values of ops.Usage.Groups and ops.Usage.GroupsMissing.
-func groupsByTopic(ctx context.Context, c ops.Client) (byTopic map[string][]private.TopicGroup, missing []string) {
+func groupsByTopic(ctx context.Context, c ops.Client) (byTopic map[string][]kctlmsg.TopicGroup, missing []string) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout/2)
 	defer cancel()
 	// Brokers list all groups only to a user who may describe the cluster.
@@ -47,12 +47,12 @@ func groupsByTopic(ctx context.Context, c ops.Client) (byTopic map[string][]priv
 		err = fillOffsets(ctx, c, groups)
 	}
 	if err != nil {
-		missing = append(missing, "the groups could not be described: "+fault.Text(err))
+		missing = append(missing, "the groups could not be described: "+operr.Text(err))
 	}
 	if unlisted || len(denied) > 0 {
 		missing = append(missing, ops.HiddenGroups)
 	}
-	byTopic = map[string][]private.TopicGroup{}
+	byTopic = map[string][]kctlmsg.TopicGroup{}
 	for _, g := range groups {
 		members := map[string]int{}
 		for _, p := range g.Partitions {
@@ -62,7 +62,7 @@ func groupsByTopic(ctx context.Context, c ops.Client) (byTopic map[string][]priv
 			members[topic] = len(g.Members)
 		}
 		for topic, n := range members {
-			byTopic[topic] = append(byTopic[topic], private.TopicGroup{Group: g.ID, Type: cmp.Or(g.Kind, Classic), Members: n})
+			byTopic[topic] = append(byTopic[topic], kctlmsg.TopicGroup{Group: g.ID, Type: cmp.Or(g.Kind, Classic), Members: n})
 		}
 	}
 	return byTopic, missing

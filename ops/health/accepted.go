@@ -36,7 +36,7 @@ func AcceptCommand(id string, subjects []string) string {
 	return "`kctl notify accept " + id + " " + strings.Join(slices.Compact(words), " ") + "`"
 }
 
-// AcceptDigests returns entries in the form of private.Node.Accepted. The result is never nil.
+// AcceptDigests returns entries in the form of kctlmsg.Node.Accepted. The result is never nil.
 func AcceptDigests(entries []string) []string {
 	out := make([]string, len(entries))
 	for i, entry := range entries {

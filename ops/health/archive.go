@@ -72,7 +72,7 @@ func (a ArchiveReports) Findings(now time.Time) []Finding {
 func storeMissing(s *Snapshot) (out []Finding) {
 	store := s.Archive.Store()
 	fix := "copy the other brokers' karst.store.* settings"
-	if slices.ContainsFunc(s.Archive, func(r private.ArchiveStatus) bool { return len(r.Keys) > 0 }) {
+	if slices.ContainsFunc(s.Archive, func(r kctlmsg.ArchiveStatus) bool { return len(r.Keys) > 0 }) {
 		fix += " (including karst.store.key)"
 	}
 	fix += " and AWS_* variables to this broker"
@@ -117,9 +117,9 @@ func storeHalted(s *Snapshot) (out []Finding) {
 			if r.Starting && s.isStarting() {
 				severity = Info
 			}
-			if r.HaltCause.Is(private.CauseStoreUnclaimed, r.HaltReason) {
+			if r.HaltCause.Is(kctlmsg.CauseStoreUnclaimed, r.HaltReason) {
 				fix = claimStoreAdvice
-			} else if r.HaltCause.Is(private.CauseTakeOverCancelled, r.HaltReason) {
+			} else if r.HaltCause.Is(kctlmsg.CauseTakeOverCancelled, r.HaltReason) {
 				fix = "run `kctl backup restore --take-over` to restart the takeover. To continue without the " +
 					"backups in this object store, set karst.store to an empty prefix on all brokers, and take " +
 					"ownership of that prefix with `kctl store claim`"
@@ -173,7 +173,7 @@ func archiveLost(s *Snapshot) (out []Finding) {
 // archiveCheckFailing leaves a store that a broker may not use to the check storeHalted.
 func archiveCheckFailing(s *Snapshot) []Finding {
 	b := s.Archive.Backups()
-	halted := slices.ContainsFunc(s.Archive, func(r private.ArchiveStatus) bool { return r.HaltReason != "" })
+	halted := slices.ContainsFunc(s.Archive, func(r kctlmsg.ArchiveStatus) bool { return r.HaltReason != "" })
 	if b == nil || b.CheckError == "" || halted {
 		return nil
 	}
@@ -185,8 +185,8 @@ func archiveCheckFailing(s *Snapshot) []Finding {
 
 // backupCorrupt reports the newest backup that is known to lack objects. That is critical while
 // there is no good one.
-func backupCorrupt(b *private.BackupStatus, _ time.Time) Finding {
-	i := slices.IndexFunc(b.Lost, func(l private.ArchiveLoss) bool { return l.Backup != "" })
+func backupCorrupt(b *kctlmsg.BackupStatus, _ time.Time) Finding {
+	i := slices.IndexFunc(b.Lost, func(l kctlmsg.ArchiveLoss) bool { return l.Backup != "" })
 	if i < 0 {
 		return Finding{}
 	}
@@ -231,7 +231,7 @@ func backupDiffers(s *Snapshot) (out []Finding) {
 }
 
 func uploadsFailing(s *Snapshot) []Finding {
-	return s.findingPerBroker(func(t private.ArchivedTopic) string {
+	return s.findingPerBroker(func(t kctlmsg.ArchivedTopic) string {
 		if t.Error == "" {
 			return ""
 		}
@@ -241,7 +241,7 @@ func uploadsFailing(s *Snapshot) []Finding {
 
 // uploadsBehind reports uploads that are late. Uploads that fail have a check of their own.
 func uploadsBehind(s *Snapshot) []Finding {
-	return s.findingPerBroker(func(t private.ArchivedTopic) string {
+	return s.findingPerBroker(func(t kctlmsg.ArchivedTopic) string {
 		if t.Error != "" || t.LagMs <= uploadLagLimit.Milliseconds() {
 			return ""
 		}
@@ -252,9 +252,9 @@ func uploadsBehind(s *Snapshot) []Finding {
 // findingPerBroker makes one finding for each broker, about the first topic for which the function
 // problem returns a text. An outage of the object store affects all topics, and a finding for each
 // would bury the other findings.
-func (s *Snapshot) findingPerBroker(problem func(private.ArchivedTopic) string, fix string) (out []Finding) {
+func (s *Snapshot) findingPerBroker(problem func(kctlmsg.ArchivedTopic) string, fix string) (out []Finding) {
 	for _, r := range s.Archive {
-		topics := slices.DeleteFunc(slices.Clone(r.Topics), func(t private.ArchivedTopic) bool { return problem(t) == "" })
+		topics := slices.DeleteFunc(slices.Clone(r.Topics), func(t kctlmsg.ArchivedTopic) bool { return problem(t) == "" })
 		if len(topics) > 0 && r.HaltReason == "" {
 			out = append(out, Finding{
 				Severity: Warning, Subject: BrokerSubject(r.Broker), Topic: topics[0].Name,
@@ -274,7 +274,7 @@ func andMore(all int, noun string) string {
 
 // backupRule turns a rule about the backup status into a check. The rule returns the zero Finding
 // if all is well.
-func backupRule(rule func(*private.BackupStatus, time.Time) Finding) func(*Snapshot) []Finding {
+func backupRule(rule func(*kctlmsg.BackupStatus, time.Time) Finding) func(*Snapshot) []Finding {
 	return func(s *Snapshot) []Finding {
 		if b := s.Archive.Backups(); b != nil {
 			if f := rule(b, s.Taken); f.Severity != "" {
@@ -288,7 +288,7 @@ func backupRule(rule func(*private.BackupStatus, time.Time) Finding) func(*Snaps
 
 // scheduleRule is backupRule for a rule about making backups. During a restore of the whole cluster
 // the controller neither makes nor checks any, and the only fix is to end the restore.
-func scheduleRule(rule func(*private.BackupStatus, time.Time) Finding) func(*Snapshot) []Finding {
+func scheduleRule(rule func(*kctlmsg.BackupStatus, time.Time) Finding) func(*Snapshot) []Finding {
 	return func(s *Snapshot) []Finding {
 		found := backupRule(rule)(s)
 		if len(found) > 0 && s.Archive.restoresCluster() {
@@ -300,7 +300,7 @@ func scheduleRule(rule func(*private.BackupStatus, time.Time) Finding) func(*Sna
 
 // backupOverdue reports a backup that is late. It allows at least a minute, however short the
 // configured interval is.
-func backupOverdue(b *private.BackupStatus, now time.Time) Finding {
+func backupOverdue(b *kctlmsg.BackupStatus, now time.Time) Finding {
 	f := Finding{Severity: Warning, Fix: "run `kctl backup create`, which creates a backup or reports why it cannot"}
 	switch age := now.UnixMilli() - b.LastGoodMs; {
 	case !b.Enabled, b.LastGoodMs == 0 && b.CorruptBackups > 0: // backupCorrupt reports the latter
@@ -322,7 +322,7 @@ func backupOverdue(b *private.BackupStatus, now time.Time) Finding {
 	return f
 }
 
-func backupFailing(b *private.BackupStatus, _ time.Time) Finding {
+func backupFailing(b *kctlmsg.BackupStatus, _ time.Time) Finding {
 	if len(b.Failed) == 0 {
 		return Finding{}
 	}
@@ -333,11 +333,11 @@ func backupFailing(b *private.BackupStatus, _ time.Time) Finding {
 	}
 }
 
-func firstNoteText(notes []private.Note) string {
+func firstNoteText(notes []kctlmsg.Note) string {
 	return strings.TrimSuffix(notes[0].Text, ".") + andMore(len(notes), "problem")
 }
 
-func gcFailing(b *private.BackupStatus, _ time.Time) Finding {
+func gcFailing(b *kctlmsg.BackupStatus, _ time.Time) Finding {
 	if b.GCError == "" {
 		return Finding{}
 	}
@@ -358,7 +358,7 @@ func restoreUnfinished(s *Snapshot) []Finding {
 	r := s.Archive.Restore()
 	unrestored := r == nil && slices.ContainsFunc(s.Members(), func(m Member) bool { return m.Node.Unrestored > 0 })
 	if unrestored { // the snapshot lacks the controller's report
-		r = &private.RestoreStatus{State: private.RestoreFailed}
+		r = &kctlmsg.RestoreStatus{State: kctlmsg.RestoreFailed}
 	}
 	if !r.Unfinished() {
 		return nil
@@ -367,7 +367,7 @@ func restoreUnfinished(s *Snapshot) []Finding {
 		Severity: Warning, Subject: "restore", Evidence: "a restore is in progress; " + RestoreEffect,
 		Fix: "run `kctl backup status --wait` to follow its progress", unhealthy: unrestored,
 	}
-	if r.State == private.RestoreFailed {
+	if r.State == kctlmsg.RestoreFailed {
 		f.Severity, f.Evidence = Critical, "the restore has failed; "+RestoreEffect
 		f.Fix = "fix the cause and run `kctl backup restore --resume`, or cancel the restore and delete its topics " +
 			"with `kctl backup cancel --yes`"

@@ -37,7 +37,7 @@ func (a ArchiveReports) EncryptionText() string {
 }
 
 // Encryption returns the controller's last count of the objects, or nil if it has made none.
-func (a ArchiveReports) Encryption() *private.EncryptionStatus {
+func (a ArchiveReports) Encryption() *kctlmsg.EncryptionStatus {
 	if b := a.Backups(); b != nil && b.Encryption != nil && b.Encryption.CountedMs != 0 {
 		return b.Encryption
 	}
@@ -77,7 +77,7 @@ func (a ArchiveReports) KeyLines() []string {
 
 // keyText says what needs a key, and where it stands in the brokers' karst.store.key. Users know
 // their keys by that place, and not by their ids.
-func (a ArchiveReports) keyText(e *private.EncryptionStatus, id string) string {
+func (a ArchiveReports) keyText(e *kctlmsg.EncryptionStatus, id string) string {
 	brokers := map[int][]int32{} // by the key's place
 	for _, r := range a {
 		if len(r.Keys) > 0 || r.Encrypts != nil && !*r.Encrypts { // else it does not tell
@@ -103,7 +103,7 @@ func (a ArchiveReports) keyText(e *private.EncryptionStatus, id string) string {
 	return text
 }
 
-func objectsText(n private.ObjectCount) string {
+func objectsText(n kctlmsg.ObjectCount) string {
 	if n.Objects == 0 {
 		return "no objects"
 	}
@@ -114,7 +114,7 @@ func objectsText(n private.ObjectCount) string {
 	return text
 }
 
-func backupUnencrypted(b *private.BackupStatus, _ time.Time) Finding {
+func backupUnencrypted(b *kctlmsg.BackupStatus, _ time.Time) Finding {
 	if b.HashesUnencrypted {
 		return Finding{
 			Severity: Warning, Setting: true, Fix: "set karst.store.key on every broker",
@@ -142,7 +142,7 @@ func backupUnencrypted(b *private.BackupStatus, _ time.Time) Finding {
 // objectsUnencrypted only informs, because old records may have to stay for years.
 func objectsUnencrypted(s *Snapshot) []Finding {
 	e := s.Archive.Encryption()
-	hasKey := func(r private.ArchiveStatus) bool { return len(r.Keys) > 0 }
+	hasKey := func(r kctlmsg.ArchiveStatus) bool { return len(r.Keys) > 0 }
 	if e == nil || e.Unencrypted.Objects == 0 || !slices.ContainsFunc(s.Archive, hasKey) {
 		return nil
 	}

@@ -21,9 +21,9 @@ func TestEncryptionIsReportedPerBroker(t *testing.T) {
 }
 
 func TestEncryptionKeyIsUnneededOnlyIfAllObjectsAreCounted(t *testing.T) {
-	e := &private.EncryptionStatus{Keys: map[string]private.ObjectCount{"new": {Objects: 1}}}
+	e := &kctlmsg.EncryptionStatus{Keys: map[string]kctlmsg.ObjectCount{"new": {Objects: 1}}}
 	a := ArchiveReports{
-		{Broker: 1, Keys: []string{"new", "old"}, Backups: &private.BackupStatus{Encryption: e}},
+		{Broker: 1, Keys: []string{"new", "old"}, Backups: &kctlmsg.BackupStatus{Encryption: e}},
 		{Broker: 2, Keys: []string{"old"}},
 		{Broker: 3, Encrypts: new(true)},
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 // ArchiveReports is the status of tiering, backups and restores: the reports of the brokers that answered.
-type ArchiveReports []private.ArchiveStatus
+type ArchiveReports []kctlmsg.ArchiveStatus
 
 // HasArchive reports whether a broker that answered has a store, or reports a restore.
 func (c Cluster) HasArchive() bool {
@@ -31,11 +31,11 @@ func (a ArchiveReports) Store() string {
 
 // backsUpByDefault reports whether some broker has karst.backup=true.
 func (a ArchiveReports) backsUpByDefault() bool {
-	return slices.ContainsFunc(a, func(r private.ArchiveStatus) bool { return r.BackupDefault })
+	return slices.ContainsFunc(a, func(r kctlmsg.ArchiveStatus) bool { return r.BackupDefault })
 }
 
 // Backups is the controller's report; nil if it has not answered.
-func (a ArchiveReports) Backups() *private.BackupStatus {
+func (a ArchiveReports) Backups() *kctlmsg.BackupStatus {
 	for _, r := range a {
 		if r.Backups != nil {
 			return r.Backups
@@ -45,7 +45,7 @@ func (a ArchiveReports) Backups() *private.BackupStatus {
 }
 
 // Restore is the last restore; nil if there is none, or the controller has not answered.
-func (a ArchiveReports) Restore() *private.RestoreStatus {
+func (a ArchiveReports) Restore() *kctlmsg.RestoreStatus {
 	for _, r := range a {
 		if r.Restore != nil {
 			return r.Restore
@@ -62,8 +62,8 @@ func (a ArchiveReports) restoresCluster() bool {
 // Topics merges the leaders' reports into one for each topic, sorted by name. The Upload of a topic
 // is unknown unless each of its partitions has exactly one leader that reported. Topics that the
 // user may not describe are left out.
-func (a ArchiveReports) Topics() (topics []private.ArchivedTopic) {
-	sums := map[string]private.ArchivedTopic{}
+func (a ArchiveReports) Topics() (topics []kctlmsg.ArchivedTopic) {
+	sums := map[string]kctlmsg.ArchivedTopic{}
 	for _, r := range a {
 		for _, t := range r.Topics {
 			if sum, ok := sums[t.Name]; ok {
@@ -73,11 +73,11 @@ func (a ArchiveReports) Topics() (topics []private.ArchivedTopic) {
 			sums[t.Name] = t
 		}
 	}
-	delete(sums, private.HiddenName)
+	delete(sums, kctlmsg.HiddenName)
 	for _, name := range slices.Sorted(maps.Keys(sums)) {
 		t := sums[name]
 		t.UploadStatus = uploadIfAllReported(t.UploadStatus, t.LedPartitions, t.PartitionCount)
-		slices.SortFunc(t.Partitions, func(p, q private.ArchivedPartition) int {
+		slices.SortFunc(t.Partitions, func(p, q kctlmsg.ArchivedPartition) int {
 			return cmp.Compare(p.Partition, q.Partition)
 		})
 		topics = append(topics, t)
@@ -87,7 +87,7 @@ func (a ArchiveReports) Topics() (topics []private.ArchivedTopic) {
 
 // Total sums up all topics, including those that the user may not describe. Every broker's report
 // lists all topics, so their sizes are not added across brokers.
-func (a ArchiveReports) Total() (archivedBytes int64, u private.UploadStatus) {
+func (a ArchiveReports) Total() (archivedBytes int64, u kctlmsg.UploadStatus) {
 	var led, partitions int
 	for _, r := range a {
 		bytes, listed := int64(0), 0
@@ -102,21 +102,21 @@ func (a ArchiveReports) Total() (archivedBytes int64, u private.UploadStatus) {
 
 // uploadIfAllReported marks the summed upload status as unknown, unless the number of reporting
 // leaders equals the number of partitions.
-func uploadIfAllReported(u private.UploadStatus, led, partitions int) private.UploadStatus {
+func uploadIfAllReported(u kctlmsg.UploadStatus, led, partitions int) kctlmsg.UploadStatus {
 	if led != partitions {
 		u.LocalBytes, u.LagBytes, u.LagMs = -1, -1, -1
 	}
 	return u
 }
 
-func addUploads(a, b private.UploadStatus) private.UploadStatus {
+func addUploads(a, b kctlmsg.UploadStatus) kctlmsg.UploadStatus {
 	ifKnown := func(x, y, result int64) int64 {
 		if x < 0 || y < 0 {
 			return -1
 		}
 		return result
 	}
-	return private.UploadStatus{
+	return kctlmsg.UploadStatus{
 		LocalBytes: ifKnown(a.LocalBytes, b.LocalBytes, a.LocalBytes+b.LocalBytes),
 		LagBytes:   ifKnown(a.LagBytes, b.LagBytes, a.LagBytes+b.LagBytes),
 		LagMs:      ifKnown(a.LagMs, b.LagMs, max(a.LagMs, b.LagMs)),
@@ -135,7 +135,7 @@ func (a ArchiveReports) Summary(now time.Time) string {
 }
 
 // UploadText says in a few words where the records of some partitions are.
-func UploadText(archivedBytes int64, u private.UploadStatus) string {
+func UploadText(archivedBytes int64, u kctlmsg.UploadStatus) string {
 	size := func(n int64) string {
 		if n < 0 {
 			return "unknown"
@@ -150,7 +150,7 @@ func UploadText(archivedBytes int64, u private.UploadStatus) string {
 }
 
 // LastBackupText describes the age of the newest complete backup.
-func LastBackupText(b *private.BackupStatus, now time.Time) string {
+func LastBackupText(b *kctlmsg.BackupStatus, now time.Time) string {
 	switch {
 	case b == nil || b.LastGoodMs < 0:
 		return "unknown"

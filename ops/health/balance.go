@@ -11,7 +11,7 @@ import (
 const rebalanceFix = "run `kctl partition rebalance` to preview a rebalance"
 
 // BalanceNote says what karst.balance=auto does, or that a rebalance would help; "" if neither.
-func BalanceNote(b private.BalanceStatus) string {
+func BalanceNote(b kctlmsg.BalanceStatus) string {
 	switch {
 	case b.Paused != "":
 		return pausedText(b)
@@ -23,14 +23,14 @@ func BalanceNote(b private.BalanceStatus) string {
 	return ""
 }
 
-func causeSuffix(b private.BalanceStatus) string {
+func causeSuffix(b kctlmsg.BalanceStatus) string {
 	if b.Cause == "" {
 		return ""
 	}
 	return " (" + b.Cause + ")"
 }
 
-func pausedText(b private.BalanceStatus) string {
+func pausedText(b kctlmsg.BalanceStatus) string {
 	text := "balancing is paused: " + b.Paused
 	if b.Cause != "" {
 		text += ". Balancing is needed because " + b.Cause
@@ -40,7 +40,7 @@ func pausedText(b private.BalanceStatus) string {
 
 // underloadedBrokerText describes the broker that gains most by a plan, if it gains enough to
 // matter: an eighth of its bytes and a MiB, or a quarter of its replicas and more than two.
-func underloadedBrokerText(p *private.RebalancePlan) (text string) {
+func underloadedBrokerText(p *kctlmsg.RebalancePlan) (text string) {
 	if p == nil || p.Estimated > 0 {
 		return ""
 	}

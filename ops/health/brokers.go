@@ -71,7 +71,7 @@ func brokersDown(s *Snapshot) (out []Finding) {
 				"for details", m.Addr, m.ClusterAddr)
 		case m.State == "fenced" && m.Responded:
 			f.Fix = "the broker process is running, but is starting up, shutting down, or unable to reach the " +
-				"controller. If this persists, " + s.adviceForImpaired(m, impair.Unreachable)
+				"controller. If this persists, " + s.adviceForImpaired(m, impairment.Unreachable)
 		case m.State == "dead":
 			f.Fix = removal.adviceForDeadBroker(m.ID)
 			if successor, ok := s.successorAtAddress(m); ok {
@@ -235,7 +235,7 @@ func (s *Snapshot) adviceToElectWithout(id int32, removal decommissionFacts) str
 		"in topics with karst.durability=cache. The offline broker remains a member of the cluster and can rejoin later. "
 }
 
-func lagsInMetadata(n private.Node, first *Snapshot) bool { return n.Applied < first.Applied }
+func lagsInMetadata(n kctlmsg.Node, first *Snapshot) bool { return n.Applied < first.Applied }
 
 func metadataRecheckDelay(s *Snapshot) time.Duration {
 	lags := func(m Member) bool { return m.Responded && lagsInMetadata(m.Node, s) }
@@ -273,7 +273,7 @@ func levelHeldBack(s *Snapshot) []Finding {
 	}}
 }
 
-var hostName = pattern.New(`^[\pL\pN_.-]+$`)
+var hostName = lazyregexp.New(`^[\pL\pN_.-]+$`)
 
 // usableHost reports whether clients can connect to an advertised host. It is false also for a host
 // that Go would dial as the local machine, with which kctl works while other clients fail.

@@ -21,7 +21,7 @@ const (
 )
 
 // CertificateState is the worst state that applies to a certificate.
-func CertificateState(c private.Certificate, now time.Time) string {
+func CertificateState(c kctlmsg.Certificate, now time.Time) string {
 	switch {
 	case now.After(c.Expires):
 		return CertExpired
@@ -48,7 +48,7 @@ const (
 )
 
 // eachCertificate applies a rule to each certificate of each broker.
-func eachCertificate(rule func(c private.Certificate, now time.Time) (Finding, bool)) func(*Snapshot) []Finding {
+func eachCertificate(rule func(c kctlmsg.Certificate, now time.Time) (Finding, bool)) func(*Snapshot) []Finding {
 	return func(s *Snapshot) (out []Finding) {
 		for _, m := range s.Members() {
 			for _, c := range m.Node.Certificates {
@@ -69,7 +69,7 @@ func eachCertificate(rule func(c private.Certificate, now time.Time) (Finding, b
 // portName describes the listener of a certificate. A bare name such as SSL would read as a protocol.
 func portName(listener string) string {
 	switch listener {
-	case private.ClusterListener:
+	case kctlmsg.ClusterListener:
 		return "the cluster port"
 	case config.HTTPListener:
 		return "the HTTP port"
@@ -91,22 +91,22 @@ func expiryFinding(severity Severity, ofLeaf, dueCA, fix string) Finding {
 	return Finding{Severity: severity, Evidence: ofLeaf, Fix: fix}
 }
 
-func certificateExpired(c private.Certificate, now time.Time) (Finding, bool) {
+func certificateExpired(c kctlmsg.Certificate, now time.Time) (Finding, bool) {
 	f := expiryFinding(Critical, expiryText(c.Expires, now), c.DueCA, renewCertAdvice)
 	f.unhealthy = c.Expired
 	return f, now.After(c.Expires)
 }
 
-func certificateExpiring(c private.Certificate, now time.Time) (Finding, bool) {
+func certificateExpiring(c kctlmsg.Certificate, now time.Time) (Finding, bool) {
 	return expiryFinding(Warning, expiryText(c.Expires, now), c.DueCA, renewCertAdvice), c.Expiring && !now.After(c.Expires)
 }
 
-func certificateInvalid(c private.Certificate, now time.Time) (Finding, bool) {
+func certificateInvalid(c kctlmsg.Certificate, now time.Time) (Finding, bool) {
 	f := Finding{Severity: Critical, Evidence: "is in use, but fails verification: " + c.Fault, Fix: renewCertAdvice}
 	return f, CertificateState(c, now) == CertInvalid
 }
 
-func renewalRejected(c private.Certificate, now time.Time) (Finding, bool) {
+func renewalRejected(c kctlmsg.Certificate, now time.Time) (Finding, bool) {
 	fix := "correct the new certificate files, or restore the old ones. Do this before the next restart, unless " +
 		"you want the broker to load the rejected files. See "
 	if now.After(c.Expires) {
@@ -121,7 +121,7 @@ func renewalRejected(c private.Certificate, now time.Time) (Finding, bool) {
 }
 
 // issuerUnknown warns only after a renewal. Many brokers have never been given their own root.
-func issuerUnknown(c private.Certificate, _ time.Time) (Finding, bool) {
+func issuerUnknown(c kctlmsg.Certificate, _ time.Time) (Finding, bool) {
 	f := Finding{
 		Severity: Info, Evidence: "may be rejected by clients: " + c.Doubt,
 		Fix: "add the full CA chain, including the root certificate, to the key store",
@@ -134,7 +134,7 @@ func issuerUnknown(c private.Certificate, _ time.Time) (Finding, bool) {
 	return f, c.Doubt != "" && !c.Weak
 }
 
-func certificateWeak(c private.Certificate, _ time.Time) (Finding, bool) {
+func certificateWeak(c kctlmsg.Certificate, _ time.Time) (Finding, bool) {
 	return Finding{
 		Severity: Warning, Evidence: "may be rejected by clients: " + c.Doubt,
 		Fix: "replace the certificate in the key store with one that has a strong key, a strong signature " +
@@ -143,15 +143,15 @@ func certificateWeak(c private.Certificate, _ time.Time) (Finding, bool) {
 }
 
 // clientsAtRisk lists each subject once, with the certificate that ends first on any broker.
-func (c Cluster) clientsAtRisk(untrusted bool) (all []private.ClientCertificate) {
+func (c Cluster) clientsAtRisk(untrusted bool) (all []kctlmsg.ClientCertificate) {
 	for _, m := range c.Members() {
 		all = append(all, m.Node.ClientCertificates...)
 	}
-	all = slices.DeleteFunc(all, func(x private.ClientCertificate) bool { return x.Untrusted != untrusted })
-	slices.SortStableFunc(all, func(a, b private.ClientCertificate) int {
+	all = slices.DeleteFunc(all, func(x kctlmsg.ClientCertificate) bool { return x.Untrusted != untrusted })
+	slices.SortStableFunc(all, func(a, b kctlmsg.ClientCertificate) int {
 		return cmp.Or(cmp.Compare(a.Subject, b.Subject), a.Expires.Compare(b.Expires))
 	})
-	return slices.CompactFunc(all, func(a, b private.ClientCertificate) bool { return a.Subject == b.Subject })
+	return slices.CompactFunc(all, func(a, b kctlmsg.ClientCertificate) bool { return a.Subject == b.Subject })
 }
 
 func clientsExpiring(s *Snapshot) (out []Finding) {

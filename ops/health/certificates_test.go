@@ -9,7 +9,7 @@ import (
 func clientCertificate(untrusted bool) fault {
 	return func(s *Snapshot) {
 		for id, n := range s.Nodes {
-			n.ClientCertificates = []private.ClientCertificate{{Listener: "SSL", Subject: "CN=a b", Untrusted: untrusted}}
+			n.ClientCertificates = []kctlmsg.ClientCertificate{{Listener: "SSL", Subject: "CN=a b", Untrusted: untrusted}}
 			s.Nodes[id] = n
 		}
 	}
@@ -18,7 +18,7 @@ func clientCertificate(untrusted bool) fault {
 func handshakeFailsOn2(addr string) fault {
 	return func(s *Snapshot) {
 		s.Brokers[2].ClusterAddr = "k3:9093"
-		onBroker2(func(n *private.Node) { n.RefusedHandshakes = map[string]string{addr: "x509: why"} })(s)
+		onBroker2(func(n *kctlmsg.Node) { n.RefusedHandshakes = map[string]string{addr: "x509: why"} })(s)
 	}
 }
 
@@ -31,7 +31,7 @@ func TestRejectedTLSHandshakeIsReportedAsRootCause(t *testing.T) {
 	s.Controller = -1
 	for _, cause := range []fault{
 		handshakeFailsOn2("k3:9093"), deadBroker3, placed(-1, all[2:], all[2:]),
-		onBroker2(func(n *private.Node) { n.LapsedLeaders = 1 }),
+		onBroker2(func(n *kctlmsg.Node) { n.LapsedLeaders = 1 }),
 	} {
 		cause(s)
 	}

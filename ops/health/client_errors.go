@@ -26,7 +26,7 @@ const maxNamedErrors = 4
 
 // mergedStreak is one kind of refusal, over all brokers.
 type mergedStreak struct {
-	private.ErrorStreak
+	kctlmsg.ErrorStreak
 	brokers []int32
 }
 
@@ -40,7 +40,7 @@ func connectionsRejected(s *Snapshot) []Finding { return s.clientErrorFindings(c
 func (s *Snapshot) clientErrorFindings(id string) (out []Finding) {
 	byKey := map[string][]mergedStreak{}
 	for _, m := range s.Members() {
-		for _, r := range cmp.Or(m.Node.Refusals, &private.ClientErrors{}).Lasting {
+		for _, r := range cmp.Or(m.Node.Refusals, &kctlmsg.ClientErrors{}).Lasting {
 			if f := findingForStreak(r); f.ID == id {
 				byKey[f.IncidentKey()] = mergeStreak(byKey[f.IncidentKey()], m.ID, r)
 			}
@@ -56,7 +56,7 @@ func (s *Snapshot) clientErrorFindings(id string) (out []Finding) {
 func (s *Snapshot) pendingErrorKeys() map[string]bool {
 	keys := map[string]bool{}
 	for _, n := range s.Nodes {
-		for _, r := range cmp.Or(n.Refusals, &private.ClientErrors{}).Begun {
+		for _, r := range cmp.Or(n.Refusals, &kctlmsg.ClientErrors{}).Begun {
 			keys[findingForStreak(r).IncidentKey()] = true
 		}
 	}
@@ -68,7 +68,7 @@ const newConnections = "new connections"
 // findingForStreak returns the finding to which refusals belong, without its texts. Each error and
 // each user has its own, so that a forgotten client hides no outage of another. But one failure of
 // the cluster hits all users, and with changing errors.
-func findingForStreak(r private.ErrorStreak) Finding {
+func findingForStreak(r kctlmsg.ErrorStreak) Finding {
 	f, user := Finding{ID: clientsRejectedID, Kind: r.Error}, streakUser(r)
 	if r.Handshake {
 		f.Kind = "TLS handshake"
@@ -98,14 +98,14 @@ func findingForStreak(r private.ErrorStreak) Finding {
 }
 
 // streakUser returns the principal that all the refusals have in common, or "".
-func streakUser(r private.ErrorStreak) string {
+func streakUser(r kctlmsg.ErrorStreak) string {
 	if r.Various || len(r.Clients) == 0 {
 		return ""
 	}
 	return r.Clients[0].User
 }
 
-func mergeStreak(kinds []mergedStreak, broker int32, r private.ErrorStreak) []mergedStreak {
+func mergeStreak(kinds []mergedStreak, broker int32, r kctlmsg.ErrorStreak) []mergedStreak {
 	i := slices.IndexFunc(kinds, func(k mergedStreak) bool {
 		return k.Request == r.Request && k.Error == r.Error && k.Hidden == r.Hidden &&
 			(r.Error != "LOGIN_FAILED" || k.Reason == r.Reason) // it has many causes
@@ -202,7 +202,7 @@ func WithoutUsers(f Finding) Finding {
 	return f
 }
 
-func clientText(c private.Client) string {
+func clientText(c kctlmsg.Client) string {
 	if c.ClientID == "" && c.User == "" && c.Host == "" {
 		return "an unidentified client"
 	}
@@ -259,7 +259,7 @@ func clientErrorAdvice(k mergedStreak) string {
 	case e == "HTTP_409" && k.Request == "Registry":
 		return "make the schema compatible with the subject's earlier versions, for example with defaults for new " +
 			"fields, or change the subject's compatibility level (docs/schemas.md)"
-	case k.Group != "" && k.Request != "JoinGroup" && k.Cause.Is(private.CauseBatchTooLarge, k.Reason):
+	case k.Group != "" && k.Request != "JoinGroup" && k.Cause.Is(kctlmsg.CauseBatchTooLarge, k.Reason):
 		return "the group's state exceeds the maximum batch size; " + raiseBatchLimit(metadata.OffsetsTopic)
 	case e == "MESSAGE_TOO_LARGE" && k.Topic != "":
 		return "configure the client to send smaller batches, or " + raiseBatchLimit(k.Topic)

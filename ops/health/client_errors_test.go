@@ -11,62 +11,62 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-func withClientErrors(all ...private.ErrorStreak) fault {
-	return onBroker2(func(n *private.Node) {
-		n.Refusals = &private.ClientErrors{}
+func withClientErrors(all ...kctlmsg.ErrorStreak) fault {
+	return onBroker2(func(n *kctlmsg.Node) {
+		n.Refusals = &kctlmsg.ClientErrors{}
 		for _, r := range all {
 			r.Count, r.ForMs, r.Reason = 250, 60_000, cmp.Or(r.Reason, "why")
-			r.Clients = []private.Client{{ClientID: "shop", User: "User:alice", Host: "192.0.2.1"}}
+			r.Clients = []kctlmsg.Client{{ClientID: "shop", User: "User:alice", Host: "192.0.2.1"}}
 			n.Refusals.Lasting = append(n.Refusals.Lasting, r)
 		}
 	})
 }
 
-func failedWrites(name string) private.ErrorStreak {
-	return private.ErrorStreak{Request: "Produce", Error: name, Topic: "t", ByCluster: true, Current: true}
+func failedWrites(name string) kctlmsg.ErrorStreak {
+	return kctlmsg.ErrorStreak{Request: "Produce", Error: name, Topic: "t", ByCluster: true, Current: true}
 }
 
 var clientErrorFaults = []faultCase{
 	{id: "requests-failing", cause: withClientErrors(failedWrites("ERROR_999")), unhealthy: true, text: `ERROR_999 (why), most recently from client "shop" as "User:alice" at 192.0.2.1`},
 	{
 		id: "requests-failing", text: ", the last one 4s ago, with",
-		cause: withClientErrors(private.ErrorStreak{Request: "Fetch", Error: "ERROR_999", ByCluster: true, AgoMs: 4000}),
+		cause: withClientErrors(kctlmsg.ErrorStreak{Request: "Fetch", Error: "ERROR_999", ByCluster: true, AgoMs: 4000}),
 	},
 	{
 		id: "clients-refused", text: "`kctl config set topic __consumer_offsets max.message.bytes=BYTES`",
-		cause: withClientErrors(private.ErrorStreak{
+		cause: withClientErrors(kctlmsg.ErrorStreak{
 			Request: "SyncGroup", Error: "MESSAGE_TOO_LARGE", Group: "g", Current: true,
-			Cause: private.CauseBatchTooLarge,
+			Cause: kctlmsg.CauseBatchTooLarge,
 		}),
 	},
 	{
 		id: "connections-refused", text: "250 connections",
-		cause: withClientErrors(private.ErrorStreak{Error: "CONNECTION_LIMIT", BeforeLogin: true, Current: true}),
+		cause: withClientErrors(kctlmsg.ErrorStreak{Error: "CONNECTION_LIMIT", BeforeLogin: true, Current: true}),
 	},
 	{
 		id: "connections-refused", text: "both certificates are valid",
-		cause: withClientErrors(private.ErrorStreak{Error: "LOGIN_FAILED", BeforeLogin: true, Handshake: true, Reason: "bad record MAC"}),
+		cause: withClientErrors(kctlmsg.ErrorStreak{Error: "LOGIN_FAILED", BeforeLogin: true, Handshake: true, Reason: "bad record MAC"}),
 	},
 	{
 		id: "clients-refused", text: "`kctl acl create --allow User:alice --op write --topic t`",
-		cause: withClientErrors(private.ErrorStreak{Request: "Produce", Error: "TOPIC_AUTHORIZATION_FAILED", Topic: "t", Lacks: newPermission(acl.Write, acl.Topic)}),
+		cause: withClientErrors(kctlmsg.ErrorStreak{Request: "Produce", Error: "TOPIC_AUTHORIZATION_FAILED", Topic: "t", Lacks: newPermission(acl.Write, acl.Topic)}),
 	},
 	{
 		id: "clients-refused", text: "--op read --group GROUP`",
-		cause: withClientErrors(private.ErrorStreak{
+		cause: withClientErrors(kctlmsg.ErrorStreak{
 			Request: "JoinGroup", Error: "GROUP_AUTHORIZATION_FAILED", Group: "*", Lacks: newPermission(acl.Read, acl.Group),
 		}),
 	},
 	{
 		id: "clients-refused", text: "--op create --topic u`",
-		cause: withClientErrors(private.ErrorStreak{
+		cause: withClientErrors(kctlmsg.ErrorStreak{
 			Request: "Metadata", Error: "TOPIC_AUTHORIZATION_FAILED", Topic: "u", Lacks: newPermission(acl.Create, acl.Topic),
 		}),
 	},
 	{
 		id: "requests-denied", text: "--op describe --topic t`; a consumer will also need Read",
-		cause: onBroker2(func(n *private.Node) {
-			n.Refusals = &private.ClientErrors{Denied: []private.ErrorStreak{denied("User:alice", acl.Describe, acl.Topic, "t")}}
+		cause: onBroker2(func(n *kctlmsg.Node) {
+			n.Refusals = &kctlmsg.ClientErrors{Denied: []kctlmsg.ErrorStreak{denied("User:alice", acl.Describe, acl.Topic, "t")}}
 		}),
 	},
 }
@@ -75,7 +75,7 @@ func TestClientErrorsAreGroupedOnlyUnderMatchingCause(t *testing.T) {
 	full := func(id int32) fault {
 		return func(s *Snapshot) {
 			n := s.Nodes[id]
-			n.DirProblems = []private.DirProblem{{Path: "/d", Kind: private.DirFull}}
+			n.DirProblems = []kctlmsg.DirProblem{{Path: "/d", Kind: kctlmsg.DirFull}}
 			s.Nodes[id] = n
 		}
 	}
@@ -113,7 +113,7 @@ func TestClientErrorsThatMoveToAnotherBrokerAreNotResolved(t *testing.T) {
 	if !ResultOf(after).WasChecked(f) {
 		t.Error("refusals that have stopped do not end")
 	}
-	after.Nodes[1].Refusals.Begun = []private.ErrorStreak{failedWrites("ERROR_999")}
+	after.Nodes[1].Refusals.Begun = []kctlmsg.ErrorStreak{failedWrites("ERROR_999")}
 	if r := ResultOf(after); len(r.Findings) > 0 || r.WasChecked(f) {
 		t.Errorf("findings: %v, checked: %t", r.Findings, r.WasChecked(f))
 	}

@@ -46,7 +46,7 @@ func recordsLost(s *Snapshot) (out []Finding) {
 	return out
 }
 
-func (s *Snapshot) lossFinding(broker int32, losses []private.LostRecords) Finding {
+func (s *Snapshot) lossFinding(broker int32, losses []kctlmsg.LostRecords) Finding {
 	topic := losses[0].Topic
 	f := Finding{Severity: Critical, Subject: fmt.Sprintf("%s on broker %d", topic, broker), Topic: topic}
 	if topic == metadataLog {
@@ -64,7 +64,7 @@ func (s *Snapshot) lossFinding(broker int32, losses []private.LostRecords) Findi
 		}
 	}
 	losses = slices.Clone(losses) // those with a log on the disk are named first
-	slices.SortStableFunc(losses, func(a, b private.LostRecords) int { return min(len(b.Path), 1) - min(len(a.Path), 1) })
+	slices.SortStableFunc(losses, func(a, b kctlmsg.LostRecords) int { return min(len(b.Path), 1) - min(len(a.Path), 1) })
 	for i, l := range losses {
 		if i < maxNamedLosses {
 			texts = append(texts, DescribeLoss(l))
@@ -97,7 +97,7 @@ func (s *Snapshot) lossFinding(broker int32, losses []private.LostRecords) Findi
 }
 
 // DescribeLoss says in one clause what was lost, why and when, and where the records are kept.
-func DescribeLoss(l private.LostRecords) string {
+func DescribeLoss(l kctlmsg.LostRecords) string {
 	if l.Topic == metadataLog {
 		return fmt.Sprintf("the cluster may have lost records (detected %s): %s",
 			time.UnixMilli(l.AtMs).UTC().Format(time.RFC3339), l.Reason)

@@ -14,7 +14,7 @@ const (
 
 // deadLetterDiagnoses tells of a dead-letter topic that cannot work, and of a group whose records all go
 // there. Such a group has no lag, so nothing else shows that it gets no work done.
-func deadLetterDiagnoses(p private.GroupProgress) (all []Diagnosis) {
+func deadLetterDiagnoses(p kctlmsg.GroupProgress) (all []Diagnosis) {
 	var kept int64
 	for _, t := range p.Topics {
 		kept += t.Queue.Kept
@@ -42,7 +42,7 @@ func deadLetterDiagnoses(p private.GroupProgress) (all []Diagnosis) {
 }
 
 // DiagnoseDeadLetterTopic says what is wrong with a group's dead-letter topic, and how to mend that.
-func DiagnoseDeadLetterTopic(group string, t private.DeadLetterTopic) Diagnosis {
+func DiagnoseDeadLetterTopic(group string, t kctlmsg.DeadLetterTopic) Diagnosis {
 	s := Diagnosis{
 		Reason: ReasonDLQUnusable, Severity: Warning, findingID: deadLettersUnusableID,
 		Text: fmt.Sprintf("The group's dead-letter topic %s %s.", displayName(t.Name), deadLetterFaultText(t.Fault)),
@@ -51,22 +51,22 @@ func DiagnoseDeadLetterTopic(group string, t private.DeadLetterTopic) Diagnosis 
 	case deadLetterFaultHidden:
 		s.Text, s.Advice = "The group's dead-letter topic is unusable, and you are not authorized to describe that topic.",
 			askAuthorizedUser
-	case private.DLQNotFound:
+	case kctlmsg.DLQNotFound:
 		s.Advice = humanize.Command("`kctl topic create %s -c errors.deadletterqueue.group.enable=true`", t.Name)
-	case private.DLQDisabled:
+	case kctlmsg.DLQDisabled:
 		s.Advice = humanize.Command("`kctl config set topic %s errors.deadletterqueue.group.enable=true`", t.Name)
-	case private.DLQCompacted:
+	case kctlmsg.DLQCompacted:
 		s.Advice = "if it is acceptable for retention to delete old dead-letter records, disable compaction: " +
 			humanize.Command("`kctl topic alter %s -c cleanup.policy=delete --yes`", t.Name)
-	case private.DLQMaxBytesTooSmall:
+	case kctlmsg.DLQMaxBytesTooSmall:
 		s.Advice = humanize.Command("`kctl config set topic %s max.message.bytes=16MiB`", t.Name)
-	case private.DLQLoop:
+	case kctlmsg.DLQLoop:
 		s.Advice = "stop the group's consumers, remove the dead-letter topic from their subscription, and run " +
 			humanize.Command("`kctl share-group delete-offsets %s --topic %s --yes`", groupArgument(group),
 				humanize.ShellQuote(t.Name))
-	case private.DLQInvalidName, private.DLQMissingPrefix:
+	case kctlmsg.DLQInvalidName, kctlmsg.DLQMissingPrefix:
 		name := t.Prefix + "NAME"
-		if t.Fault == private.DLQMissingPrefix {
+		if t.Fault == kctlmsg.DLQMissingPrefix {
 			name = t.Prefix + t.Name
 		}
 		s.Advice = "use a different dead-letter topic: " +
@@ -79,21 +79,21 @@ func DiagnoseDeadLetterTopic(group string, t private.DeadLetterTopic) Diagnosis 
 }
 
 // deadLetterFaultText rewords a fault for display. Brokers and scripts depend on the faults' own values.
-func deadLetterFaultText(fault private.DeadLetterFault) string {
+func deadLetterFaultText(fault kctlmsg.DeadLetterFault) string {
 	switch fault {
-	case private.DLQMissingPrefix:
+	case kctlmsg.DLQMissingPrefix:
 		return "does not start with the prefix required by the broker setting errors.deadletterqueue.topic.name.prefix"
-	case private.DLQDisabled:
+	case kctlmsg.DLQDisabled:
 		return "does not have the setting errors.deadletterqueue.group.enable=true"
-	case private.DLQLoop:
+	case kctlmsg.DLQLoop:
 		return "is consumed by the group itself"
-	case private.DLQCompacted:
+	case kctlmsg.DLQCompacted:
 		return "is compacted, so it rejects dead-letter records without a key, and keeps only the latest record per key"
-	case private.DLQMaxBytesTooSmall:
+	case kctlmsg.DLQMaxBytesTooSmall:
 		return "has a max.message.bytes that may be too small for the dead-letter headers"
 	}
 	return string(fault)
 }
 
 // deadLetterFaultHidden replaces the fault of a topic that the user may not describe.
-const deadLetterFaultHidden private.DeadLetterFault = "cannot work"
+const deadLetterFaultHidden kctlmsg.DeadLetterFault = "cannot work"

@@ -8,12 +8,12 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-func newPermission(op acl.Operation, t acl.ResourceType) *private.Permission {
-	return &private.Permission{Operation: int8(op), ResourceType: int8(t)}
+func newPermission(op acl.Operation, t acl.ResourceType) *kctlmsg.Permission {
+	return &kctlmsg.Permission{Operation: int8(op), ResourceType: int8(t)}
 }
 
-func denied(user string, op acl.Operation, t acl.ResourceType, name string) private.ErrorStreak {
-	r := private.ErrorStreak{Request: "Metadata", Count: 1, Lacks: newPermission(op, t), Clients: []private.Client{{User: user}}}
+func denied(user string, op acl.Operation, t acl.ResourceType, name string) kctlmsg.ErrorStreak {
+	r := kctlmsg.ErrorStreak{Request: "Metadata", Count: 1, Lacks: newPermission(op, t), Clients: []kctlmsg.Client{{User: user}}}
 	*map[acl.ResourceType]*string{
 		acl.Topic: &r.Topic, acl.Group: &r.Group, acl.TransactionalID: &r.TxnID, acl.User: &r.Name, acl.Cluster: new(""),
 	}[t] = name
@@ -21,16 +21,16 @@ func denied(user string, op acl.Operation, t acl.ResourceType, name string) priv
 }
 
 // denialsOf returns the findings for the denials of brokers 1, 2 and so on.
-func denialsOf(byBroker ...private.ErrorStreak) []Finding {
+func denialsOf(byBroker ...kctlmsg.ErrorStreak) []Finding {
 	s := healthySnapshot()
 	for i, r := range byBroker {
-		s.Nodes[int32(i+1)].Refusals.Denied = []private.ErrorStreak{r}
+		s.Nodes[int32(i+1)].Refusals.Denied = []kctlmsg.ErrorStreak{r}
 	}
 	return RunChecks(s, Checks())
 }
 
 func TestGrantCommandAllowsOnlyWhatWasDenied(t *testing.T) {
-	for want, r := range map[string]private.ErrorStreak{
+	for want, r := range map[string]kctlmsg.ErrorStreak{
 		"User:a --op describe-configs --topic t":      denied("User:a", acl.DescribeConfigs, acl.Topic, "t"),
 		"User:a --op idempotent-write --cluster":      denied("User:a", acl.IdempotentWrite, acl.Cluster, ""),
 		"User:a --op create-tokens --token-owner U:b": denied("User:a", acl.CreateTokens, acl.User, "U:b"),

@@ -38,13 +38,13 @@ func syncsOverdue(s *Snapshot) (out []Finding) {
 }
 
 // cannotSync reports whether a failure, which has its own finding, holds up a directory's syncs.
-func cannotSync(n private.Node, path string) bool {
-	isSyncs := func(p private.FailingTask) bool { return p.Part == string(failing.Syncs) }
-	return slices.ContainsFunc(n.DirProblems, func(d private.DirProblem) bool { return d.Path == path }) ||
+func cannotSync(n kctlmsg.Node, path string) bool {
+	isSyncs := func(p kctlmsg.FailingTask) bool { return p.Part == string(taskhealth.Syncs) }
+	return slices.ContainsFunc(n.DirProblems, func(d kctlmsg.DirProblem) bool { return d.Path == path }) ||
 		n.Background != nil && slices.ContainsFunc(n.Background.Failing, isSyncs)
 }
 
-func lateSyncs(d private.SyncDelay) (f Finding, notable bool) {
+func lateSyncs(d kctlmsg.SyncDelay) (f Finding, notable bool) {
 	overdue, lasted := time.Duration(d.OverdueMs)*time.Millisecond, time.Duration(d.ForMs)*time.Millisecond
 	f = Finding{Severity: Info, For: lasted, Evidence: fmt.Sprintf(
 		"records are flushed to disk %s later than the flush interval allows, so this broker could lose more "+

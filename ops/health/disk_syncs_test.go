@@ -7,15 +7,15 @@ import (
 )
 
 func syncsLate(overdueSeconds, forSeconds int64, afterCatchUp bool) fault {
-	delay := &private.SyncDelay{OverdueMs: 1000 * overdueSeconds, ForMs: 1000 * forSeconds, AfterCopy: afterCatchUp}
-	return onBroker2(func(n *private.Node) { n.Dirs[0].Syncs = delay })
+	delay := &kctlmsg.SyncDelay{OverdueMs: 1000 * overdueSeconds, ForMs: 1000 * forSeconds, AfterCopy: afterCatchUp}
+	return onBroker2(func(n *kctlmsg.Node) { n.Dirs[0].Syncs = delay })
 }
 
 func TestSyncDelayIsNotReportedIfSmallOrCausedByAFailure(t *testing.T) {
-	fail := onBroker2(func(n *private.Node) { n.Background.Failing = []private.FailingTask{{Part: "syncs"}} })
+	fail := onBroker2(func(n *kctlmsg.Node) { n.Background.Failing = []kctlmsg.FailingTask{{Part: "syncs"}} })
 	for name, causes := range map[string][]fault{
 		"slight":  {syncsLate(4, 60, false)},
-		"stalled": {syncsLate(600, 600, false), dirFault(private.DirStalled)},
+		"stalled": {syncsLate(600, 600, false), dirFault(kctlmsg.DirStalled)},
 		"failing": {syncsLate(600, 600, false), fail},
 	} {
 		s := healthySnapshot()

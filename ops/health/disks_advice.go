@@ -26,9 +26,9 @@ const freeSpaceFix = "add disk space, or lower retention.ms or retention.bytes (
 // LowSpaceDisk is a disk that is full or nearly so.
 type LowSpaceDisk struct {
 	Broker int32
-	private.Disk
+	kctlmsg.Disk
 	Lacks   int64                 // the bytes that must be freed before producers can write
-	Largest []private.LogSegments // of the largest topics that retention.bytes would shrink
+	Largest []kctlmsg.LogSegments // of the largest topics that retention.bytes would shrink
 }
 
 // LowSpaceDisks lists the disks for which the checks will advise how to make room.
@@ -37,7 +37,7 @@ func LowSpaceDisks(s *Snapshot, checks []Check) (out []LowSpaceDisk) {
 		return nil
 	}
 	for _, m := range s.Members() {
-		for _, disk := range private.Disks(m.Node.Dirs) {
+		for _, disk := range kctlmsg.Disks(m.Node.Dirs) {
 			d := LowSpaceDisk{Broker: m.ID, Disk: disk}
 			for _, dir := range m.Node.Dirs {
 				if slices.Contains(d.Paths, dir.Path) {
@@ -93,9 +93,9 @@ func withSpaceAdvice(s *Snapshot, f Finding, broker int32, path string) Finding 
 
 // otherFilesFix is the advice for a disk of whose used space the broker's logs take less than a
 // tenth, as on a laptop. It is "" for other disks.
-func otherFilesFix(dirs []private.LogDir, path string) string {
-	disks := private.Disks(dirs)
-	i := slices.IndexFunc(disks, func(d private.Disk) bool { return slices.Contains(d.Paths, path) })
+func otherFilesFix(dirs []kctlmsg.LogDir, path string) string {
+	disks := kctlmsg.Disks(dirs)
+	i := slices.IndexFunc(disks, func(d kctlmsg.Disk) bool { return slices.Contains(d.Paths, path) })
 	if i < 0 {
 		return ""
 	}

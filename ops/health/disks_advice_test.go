@@ -10,8 +10,8 @@ import (
 )
 
 func TestAdviceForAFullDiskFreesEnough(t *testing.T) {
-	log := func(topic string, segments int, size, retention int64) []private.LogSegments {
-		return []private.LogSegments{{
+	log := func(topic string, segments int, size, retention int64) []kctlmsg.LogSegments {
+		return []kctlmsg.LogSegments{{
 			Topic: topic, RetentionBytes: retention, Ends: slices.Repeat([]int64{1}, segments),
 			Sizes: slices.Repeat([]int64{size}, segments),
 		}}
@@ -19,7 +19,7 @@ func TestAdviceForAFullDiskFreesEnough(t *testing.T) {
 	big, roomy := log("a", 90, gib, -1), []Disk{{2, "/d", 200 * gib, 190 * gib}}
 	for _, c := range []struct {
 		want     string
-		largest  []private.LogSegments
+		largest  []kctlmsg.LogSegments
 		others   []Disk
 		replicas []int32
 	}{
@@ -39,7 +39,7 @@ func TestAdviceForAFullDiskFreesEnough(t *testing.T) {
 		s := &Snapshot{
 			Disks:   append(c.others, Disk{1, "/d", 100 * gib, 4 * gib}),
 			Topics:  []Topic{{Name: "a", Partitions: []Partition{{Replicas: c.replicas}}}},
-			Crowded: []LowSpaceDisk{{1, private.Disk{Paths: []string{"/d"}, Total: 100 * gib, Usable: 4 * gib}, gib, c.largest}},
+			Crowded: []LowSpaceDisk{{1, kctlmsg.Disk{Paths: []string{"/d"}, Total: 100 * gib, Usable: 4 * gib}, gib, c.largest}},
 		}
 		f := withSpaceAdvice(s, Finding{ID: "dir-full", Evidence: "full"}, 1, "/d")
 		if !strings.HasPrefix(f.Fix, c.want) {
@@ -55,9 +55,9 @@ func TestAdviceForAFullDiskFreesEnough(t *testing.T) {
 }
 
 func TestDiskAdviceIsToWaitIfRetentionWillFreeEnough(t *testing.T) {
-	due := private.LogSegments{Topic: "a", RetentionBytes: gib, Ends: []int64{1, 2}, Sizes: []int64{10 * gib, 80 * gib}}
-	disk := private.Disk{Paths: []string{"/d"}, Total: 100 * gib, Usable: 9 * gib}
-	s := &Snapshot{Crowded: []LowSpaceDisk{{Broker: 1, Disk: disk, Largest: []private.LogSegments{due}}}}
+	due := kctlmsg.LogSegments{Topic: "a", RetentionBytes: gib, Ends: []int64{1, 2}, Sizes: []int64{10 * gib, 80 * gib}}
+	disk := kctlmsg.Disk{Paths: []string{"/d"}, Total: 100 * gib, Usable: 9 * gib}
+	s := &Snapshot{Crowded: []LowSpaceDisk{{Broker: 1, Disk: disk, Largest: []kctlmsg.LogSegments{due}}}}
 	if fix := withSpaceAdvice(s, Finding{}, 1, "/d").Fix; !strings.HasPrefix(fix, "wait for the next retention check") {
 		t.Error(fix)
 	}

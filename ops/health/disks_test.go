@@ -16,7 +16,7 @@ func TestCauseOfADirectoryProblemDoesNotRepeatThePath(t *testing.T) {
 		syscall.ENOSPC.Error():       &files.FullError{Dir: "/data", Err: syscall.ENOSPC},
 		"the disk is not responding": &files.StallError{Dir: "/data", After: time.Minute},
 	} {
-		if got := dirCause(private.DirProblem{Path: "/data", Reason: err.Error()}); !strings.HasPrefix(got, want) {
+		if got := dirCause(kctlmsg.DirProblem{Path: "/data", Reason: err.Error()}); !strings.HasPrefix(got, want) {
 			t.Errorf("the cause of %q is %q, want %q", err, got, want)
 		}
 	}

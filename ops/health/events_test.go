@@ -12,22 +12,22 @@ import (
 )
 
 func TestMergeEventsGroupsEffectsUnderTheirCause(t *testing.T) {
-	var events []private.Event
-	add := func(second int64, kind private.EventKind, f Finding) {
-		e := private.Event{ID: fmt.Sprint(len(events)), Kind: kind, Time: time.Unix(second, 0)}
+	var events []kctlmsg.Event
+	add := func(second int64, kind kctlmsg.EventKind, f Finding) {
+		e := kctlmsg.Event{ID: fmt.Sprint(len(events)), Kind: kind, Time: time.Unix(second, 0)}
 		events = slices.Insert(events, 0, f.ToEvent(e))
 	}
 	late := func(topic string) Finding {
 		return Finding{ID: "under-replicated", Subject: topic, Topic: topic, Cause: "broker 12"}
 	}
-	add(0, private.EventFindingBegan, Finding{ID: brokerDownID, Subject: "broker 12"})
-	add(1, private.EventFindingBegan, Finding{ID: brokerDownID, Subject: "broker 1"})
-	add(2, private.EventFindingBegan, Finding{ID: "disk-full", Subject: "broker 12"})
+	add(0, kctlmsg.EventFindingBegan, Finding{ID: brokerDownID, Subject: "broker 12"})
+	add(1, kctlmsg.EventFindingBegan, Finding{ID: brokerDownID, Subject: "broker 1"})
+	add(2, kctlmsg.EventFindingBegan, Finding{ID: "disk-full", Subject: "broker 12"})
 	for topic := range strings.FieldsSeq("a b c d e") {
-		add(3, private.EventFindingBegan, late(topic))
+		add(3, kctlmsg.EventFindingBegan, late(topic))
 	}
-	add(9, private.EventFindingEnded, late("a"))
-	add(900, private.EventFindingBegan, late("f"))
+	add(9, kctlmsg.EventFindingEnded, late("a"))
+	add(900, kctlmsg.EventFindingBegan, late("f"))
 	var got []string
 	for _, in := range slices.Backward(MergeEvents(events)) {
 		got = append(got, in.Subject)
@@ -45,25 +45,25 @@ func TestRedactEventsHidesUnauthorizedResources(t *testing.T) {
 	viewer := func(op acl.Operation, _ acl.ResourceType, name string) acl.Decision {
 		return acl.Decision{Allowed: op == acl.Describe && name != "secret"}
 	}
-	const change, began = private.EventChange, private.EventFindingBegan
-	names := []private.EventResource{{Type: int8(acl.Topic), Name: "secret"}}
+	const change, began = kctlmsg.EventChange, kctlmsg.EventFindingBegan
+	names := []kctlmsg.EventResource{{Type: int8(acl.Topic), Name: "secret"}}
 	for i, c := range []struct {
 		shown bool
-		private.Event
+		kctlmsg.Event
 	}{
-		{false, private.Event{Kind: change, Topic: "secret"}},
-		{false, private.Event{Kind: change, Topic: "t", Group: "secret"}},
-		{false, private.Event{Kind: change, Topic: "secret", Group: "g"}},
-		{false, private.Event{Kind: change, Setting: true}},
-		{false, private.Event{Kind: "of a later release"}},
-		{true, private.Event{Kind: change, Topic: "t", Setting: true}},
-		{true, private.Event{Kind: change, Mirror: "m", Setting: true}},
-		{true, private.Event{Kind: change, Mirror: "m", Names: names}},
-		{true, private.Event{Kind: began, Name: leaderlessID, Subject: "secret", Topic: "secret", Fix: "secret"}},
-		{true, private.Event{Kind: began, Name: brokerDownID, Subject: "broker 1", Names: names}},
+		{false, kctlmsg.Event{Kind: change, Topic: "secret"}},
+		{false, kctlmsg.Event{Kind: change, Topic: "t", Group: "secret"}},
+		{false, kctlmsg.Event{Kind: change, Topic: "secret", Group: "g"}},
+		{false, kctlmsg.Event{Kind: change, Setting: true}},
+		{false, kctlmsg.Event{Kind: "of a later release"}},
+		{true, kctlmsg.Event{Kind: change, Topic: "t", Setting: true}},
+		{true, kctlmsg.Event{Kind: change, Mirror: "m", Setting: true}},
+		{true, kctlmsg.Event{Kind: change, Mirror: "m", Names: names}},
+		{true, kctlmsg.Event{Kind: began, Name: leaderlessID, Subject: "secret", Topic: "secret", Fix: "secret"}},
+		{true, kctlmsg.Event{Kind: began, Name: brokerDownID, Subject: "broker 1", Names: names}},
 	} {
 		c.Text = "it has changed: secret"
-		got := RedactEvents([]private.Event{c.Event}, viewer)
+		got := RedactEvents([]kctlmsg.Event{c.Event}, viewer)
 		if len(got) == 1 != c.shown || strings.Contains(fmt.Sprint(got), "secret") {
 			t.Errorf("case %d: %+v", i, got)
 		}

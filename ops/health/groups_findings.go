@@ -21,7 +21,7 @@ func hasOwnFinding(s Diagnosis) bool { return s.findingID != "" }
 
 // GroupProblem returns what `kctl doctor` reports about a group: its most urgent warning, and whether it
 // is throttled. It leaves out what has a finding of its own.
-func GroupProblem(p private.GroupProgress) (s Diagnosis, ok bool) {
+func GroupProblem(p kctlmsg.GroupProgress) (s Diagnosis, ok bool) {
 	all := slices.DeleteFunc(allDiagnoses(p), hasOwnFinding)
 	if len(all) == 0 {
 		return s, false
@@ -38,7 +38,7 @@ func GroupProblem(p private.GroupProgress) (s Diagnosis, ok bool) {
 }
 
 // GroupHasFinding reports whether any check has something to say about a group.
-func GroupHasFinding(p private.GroupProgress) bool {
+func GroupHasFinding(p kctlmsg.GroupProgress) bool {
 	_, hasProblem := GroupProblem(p)
 	return hasProblem || slices.ContainsFunc(allDiagnoses(p), hasOwnFinding)
 }
@@ -78,7 +78,7 @@ func groupsWithDiagnosis(id string) func(*Snapshot) []Finding {
 	}
 }
 
-func groupFinding(p private.GroupProgress, s Diagnosis) Finding {
+func groupFinding(p kctlmsg.GroupProgress, s Diagnosis) Finding {
 	if s.Reason == ReasonStuck || s.Reason == ReasonNoMembers || s.Reason == ReasonFallingBehind {
 		if causes := rebalancing(p); len(causes) > 0 && s.Severity == Warning {
 			s.Text += " " + causes[0].Text

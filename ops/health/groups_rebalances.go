@@ -19,27 +19,27 @@ const pollTimeout = "poll timeout has expired"
 // missedPoll reports whether a member exceeded max.poll.interval.ms. That includes a member that
 // kept its session but did not rejoin in time: clients rejoin when they poll, and send
 // max.poll.interval.ms as the time allowed.
-func missedPoll(r private.Rebalance) bool {
+func missedPoll(r kctlmsg.Rebalance) bool {
 	return r.Late != "" || strings.Contains(r.Reason, pollTimeout)
 }
 
 // A classic member's id is its client id and a UUID, which is new after each departure.
-var memberSuffix = pattern.New(`-[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
+var memberSuffix = lazyregexp.New(`-[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 
-func departedMember(r private.Rebalance) string {
+func departedMember(r kctlmsg.Rebalance) string {
 	return memberSuffix().ReplaceAllString(cmp.Or(r.Late, r.Member), "")
 }
 
 // departureKind is a way in which a group loses members, or their assignments.
 type departureKind struct {
-	is                func(private.Rebalance) bool
+	is                func(kctlmsg.Rebalance) bool
 	one, many, advice string
 	graceful          bool // members also leave in this way in each deployment
 }
 
-func rebalancing(p private.GroupProgress) (all []Diagnosis) {
-	caused := func(cause group.Cause) func(private.Rebalance) bool {
-		return func(r private.Rebalance) bool { return r.Cause == string(cause) && !missedPoll(r) }
+func rebalancing(p kctlmsg.GroupProgress) (all []Diagnosis) {
+	caused := func(cause group.Cause) func(kctlmsg.Rebalance) bool {
+		return func(r kctlmsg.Rebalance) bool { return r.Cause == string(cause) && !missedPoll(r) }
 	}
 	for _, d := range []departureKind{
 		{
@@ -60,7 +60,7 @@ func rebalancing(p private.GroupProgress) (all []Diagnosis) {
 				"coordinator cannot store the assignment", false,
 		},
 	} {
-		matching := slices.DeleteFunc(slices.Clone(p.Rebalances), func(r private.Rebalance) bool { return !d.is(r) })
+		matching := slices.DeleteFunc(slices.Clone(p.Rebalances), func(r kctlmsg.Rebalance) bool { return !d.is(r) })
 		all = append(all, d.recurringDiagnoses(lastSeries(matching), p)...)
 	}
 	return all
@@ -70,7 +70,7 @@ func rebalancing(p private.GroupProgress) (all []Diagnosis) {
 const manyDepartures = 6
 
 // lastSeries leaves out the departures before a time of calm, such as those of an earlier deployment.
-func lastSeries(rs []private.Rebalance) []private.Rebalance {
+func lastSeries(rs []kctlmsg.Rebalance) []kctlmsg.Rebalance {
 	var gaps []int64
 	for i := 1; i < len(rs); i++ {
 		gaps = append(gaps, rs[i].StartedMs-rs[i-1].StartedMs)
@@ -86,7 +86,7 @@ func lastSeries(rs []private.Rebalance) []private.Rebalance {
 
 // recurringDiagnoses reports departures that have repeated, unless the next one is overdue, which
 // means that they have stopped.
-func (d departureKind) recurringDiagnoses(rs []private.Rebalance, p private.GroupProgress) []Diagnosis {
+func (d departureKind) recurringDiagnoses(rs []kctlmsg.Rebalance, p kctlmsg.GroupProgress) []Diagnosis {
 	n := len(rs)
 	if n < 3 {
 		return nil
@@ -100,7 +100,7 @@ func (d departureKind) recurringDiagnoses(rs []private.Rebalance, p private.Grou
 		return nil
 	}
 	why := "members " + d.many
-	if !slices.ContainsFunc(rs, func(r private.Rebalance) bool { return departedMember(r) != departedMember(last) }) {
+	if !slices.ContainsFunc(rs, func(r kctlmsg.Rebalance) bool { return departedMember(r) != departedMember(last) }) {
 		why = "member " + displayName(departedMember(last)) + " " + d.one
 	}
 	s := Diagnosis{
@@ -110,7 +110,7 @@ func (d departureKind) recurringDiagnoses(rs []private.Rebalance, p private.Grou
 			why),
 	}
 	// Departures are only evidence of a stall, unless the group has no offsets that could show one.
-	noOffsets := len(p.Topics) == 0 && !p.Hidden || slices.ContainsFunc(p.Topics, func(t private.TopicProgress) bool {
+	noOffsets := len(p.Topics) == 0 && !p.Hidden || slices.ContainsFunc(p.Topics, func(t kctlmsg.TopicProgress) bool {
 		return t.Uncommitted > 0 && t.Uncommitted == t.Lag && t.Read == 0 && p.Activity.MovedMs < rs[0].StartedMs
 	})
 	// Unlike a deployment, a loop keeps emptying the group. Unlike a job, it returns at once.

@@ -42,7 +42,7 @@ func (t topicProgress) stopped() (s Diagnosis, ok bool) {
 }
 
 // dormant is the only sentence about a dormant group. No finding is made of it.
-func dormant(p private.GroupProgress) Diagnosis {
+func dormant(p kctlmsg.GroupProgress) Diagnosis {
 	var unread int64
 	for _, t := range p.Topics {
 		unread += t.Lag

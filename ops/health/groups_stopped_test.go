@@ -9,15 +9,15 @@ import (
 )
 
 // stoppedFor is a group that ran for an hour, in whose topic records still arrive.
-func stoppedFor(d time.Duration) private.GroupProgress {
-	return private.GroupProgress{
+func stoppedFor(d time.Duration) kctlmsg.GroupProgress {
+	return kctlmsg.GroupProgress{
 		Group: "g", AtMs: ago(0), Topics: []topic{{Topic: "t", Lag: 9, TimeLagMs: d.Milliseconds(), ArrivalMs: ago(0)}},
-		Activity: private.Activity{FirstMs: ago(d + time.Hour), LastMs: ago(d), RanMs: 3_600_000, Joined: true, Habit: busy},
+		Activity: kctlmsg.Activity{FirstMs: ago(d + time.Hour), LastMs: ago(d), RanMs: 3_600_000, Joined: true, Habit: busy},
 	}
 }
 
 func TestStoppedGroupWarnsOnlyIfConsumersAreOverdue(t *testing.T) {
-	type progress = private.GroupProgress
+	type progress = kctlmsg.GroupProgress
 	const m, h = time.Minute, time.Hour
 	same := func(*progress) {}
 	nightly := func(p *progress) { p.Activity.PauseMs = 23 * h.Milliseconds() }
@@ -68,7 +68,7 @@ func TestStoppedGroupWarnsOnlyIfConsumersAreOverdue(t *testing.T) {
 }
 
 func TestPastRecordLossDoesNotHideOtherGroupProblems(t *testing.T) {
-	s := &Snapshot{Groups: []private.GroupProgress{progressOf(with(lagging(1, 9), func(t *topic) { t.Missed.Records = 5 }))}}
+	s := &Snapshot{Groups: []kctlmsg.GroupProgress{progressOf(with(lagging(1, 9), func(t *topic) { t.Missed.Records = 5 }))}}
 	lost, problems := groupsWithDiagnosis(groupLostID)(s), groupProblems(s)
 	if len(lost) != 1 || len(problems) != 1 || !strings.HasPrefix(problems[0].Evidence, "The group consumes") {
 		t.Errorf("%+v and %+v", lost, problems)
@@ -95,14 +95,14 @@ func TestFindingOfUnmeasuredGroupIsNotResolved(t *testing.T) {
 	}
 }
 
-func expiringTomorrow() private.GroupProgress {
+func expiringTomorrow() kctlmsg.GroupProgress {
 	p := stoppedFor(6 * 24 * time.Hour)
 	p.Topics[0].ArrivalMs, p.Topics[0].ExpiresAtMs = 0, ago(-24*time.Hour)
 	return p
 }
 
 func TestOffsetExpiryOfShortLivedGroupIsNotAWarning(t *testing.T) {
-	type progress = private.GroupProgress
+	type progress = kctlmsg.GroupProgress
 	const hour = 3_600_000
 	for name, c := range map[string]struct {
 		change func(*progress)

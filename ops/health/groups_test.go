@@ -11,20 +11,20 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-type topic = private.TopicProgress
+type topic = kctlmsg.TopicProgress
 
 var testNow = time.Date(2030, 1, 2, 20, 0, 0, 0, time.UTC)
 
 func ago(d time.Duration) int64 { return testNow.Add(-d).UnixMilli() }
 
 // busy is the habit of consumers that commit every few seconds.
-var busy = private.TypicalCommitDelay{Rounds: 2}
+var busy = kctlmsg.TypicalCommitDelay{Rounds: 2}
 
-func progressOf(topics ...topic) private.GroupProgress {
+func progressOf(topics ...topic) kctlmsg.GroupProgress {
 	for i := range topics {
 		topics[i].Topic, topics[i].Subscribed = fmt.Sprint("t", i), true
 	}
-	return private.GroupProgress{Group: "g", AtMs: ago(0), Members: 1, Topics: topics, Activity: private.Activity{Habit: busy}}
+	return kctlmsg.GroupProgress{Group: "g", AtMs: ago(0), Members: 1, Topics: topics, Activity: kctlmsg.Activity{Habit: busy}}
 }
 
 // lagging is ten minutes behind, with so many records read and arrived in the last minute.
@@ -35,7 +35,7 @@ func lagging(read, arrived int64) topic {
 // oneLagging is late in partition 4 only.
 func oneLagging(read, arrived int64) topic {
 	t := lagging(read, arrived)
-	t.Slowest, t.OthersTimeLagMs = private.WaitingPartition{Partitions: 1, Partition: 4, Offset: 7}, 3000
+	t.Slowest, t.OthersTimeLagMs = kctlmsg.WaitingPartition{Partitions: 1, Partition: 4, Offset: 7}, 3000
 	return t
 }
 
@@ -46,7 +46,7 @@ func recent(read, arrived int64) topic {
 
 func with(t topic, change func(*topic)) topic { change(&t); return t }
 
-func departing(n int, every, last time.Duration, r private.Rebalance) private.GroupProgress {
+func departing(n int, every, last time.Duration, r kctlmsg.Rebalance) kctlmsg.GroupProgress {
 	p := progressOf(topic{})
 	for i := range n {
 		one := r
@@ -61,19 +61,19 @@ func departing(n int, every, last time.Duration, r private.Rebalance) private.Gr
 func TestDiagnoseGroup(t *testing.T) {
 	held := func(txn string, d time.Duration) topic {
 		return with(lagging(0, 0), func(t *topic) {
-			t.Held = private.WaitingPartition{Partitions: 1, Offset: 7, SinceMs: ago(d), Txn: txn}
+			t.Held = kctlmsg.WaitingPartition{Partitions: 1, Offset: 7, SinceMs: ago(d), Txn: txn}
 		})
 	}
-	expiring := func(t topic, age, size private.RetentionUsage) topic { t.ByAge, t.BySize = age, size; return t }
-	none, left := private.RetentionUsage{}, string(group.CauseLeft)
-	java := private.Rebalance{
+	expiring := func(t topic, age, size kctlmsg.RetentionUsage) topic { t.ByAge, t.BySize = age, size; return t }
+	none, left := kctlmsg.RetentionUsage{}, string(group.CauseLeft)
+	java := kctlmsg.Rebalance{
 		Cause: left, Reason: "consumer poll timeout has expired.", Member: "app-1-0000000#-1111-2222-3333-444444444444",
 	}
-	unsubscribed := progressOf(topic{}, expiring(topic{Lag: 5, Lost: 9}, private.RetentionUsage{Used: 1, PerSecond: 1}, none))
+	unsubscribed := progressOf(topic{}, expiring(topic{Lag: 5, Lost: 9}, kctlmsg.RetentionUsage{Used: 1, PerSecond: 1}, none))
 	unsubscribed.Topics[1].Subscribed = false
-	byHand := private.GroupProgress{AtMs: ago(0), Topics: []topic{lagging(720, 120)}}
+	byHand := kctlmsg.GroupProgress{AtMs: ago(0), Topics: []topic{lagging(720, 120)}}
 	for _, c := range []struct {
-		p    private.GroupProgress
+		p    kctlmsg.GroupProgress
 		want string // "severity: text" of all sentences
 	}{
 		{progressOf(), "info: The group has members, but no committed offsets in any topic."},
@@ -106,7 +106,7 @@ func TestDiagnoseGroup(t *testing.T) {
 		},
 		{
 			progressOf(with(oneLagging(1320, 1440), func(t *topic) {
-				t.Stuck = private.WaitingPartition{Partitions: 1, Partition: 4, SinceMs: ago(time.Hour)}
+				t.Stuck = kctlmsg.WaitingPartition{Partitions: 1, Partition: 4, SinceMs: ago(time.Hour)}
 			})),
 			"warning: The group has made no progress on partition 4 since 19:00 UTC." +
 				"warning: The group is 3,600 records behind, and the lag is growing by 2/s: it consumes 22 records/s while producers write 24/s.",
@@ -116,7 +116,7 @@ func TestDiagnoseGroup(t *testing.T) {
 			"info: The group is throttled by karst.replay.bytes.per.second in 2 partitions, where it reads older records from disk.",
 		},
 		{ // somebody else replays
-			private.GroupProgress{AtMs: ago(0), Topics: []topic{{Lag: 5, Throttled: 1}}},
+			kctlmsg.GroupProgress{AtMs: ago(0), Topics: []topic{{Lag: 5, Throttled: 1}}},
 			"info: The group has no members, but still has 5 records left to consume.",
 		},
 		{
@@ -137,20 +137,20 @@ func TestDiagnoseGroup(t *testing.T) {
 		{progressOf(held("a\nb", time.Hour)), `warning: The group has been blocked by transaction "a\nb" for 60 minutes, at offset 7 of partition 0.`},
 		{progressOf(held("", 40*time.Second)), "info: The group has been blocked by an open transaction for 40 seconds, at offset 7 of partition 0."},
 		{
-			progressOf(topic{Lag: 9, Stuck: private.WaitingPartition{Partitions: 3, SinceMs: ago(30 * time.Hour)}}),
+			progressOf(topic{Lag: 9, Stuck: kctlmsg.WaitingPartition{Partitions: 3, SinceMs: ago(30 * time.Hour)}}),
 			"warning: The group has made no progress on partition 0 since 2030-01-01 14:00 UTC; 2 more partitions are stalled.",
 		},
 		{
-			progressOf(expiring(lagging(600, 600), none, private.RetentionUsage{Used: 0.7, PerSecond: 0.001})),
+			progressOf(expiring(lagging(600, 600), none, kctlmsg.RetentionUsage{Used: 0.7, PerSecond: 0.001})),
 			"warning: Retention will delete unconsumed records in 5 minutes." +
 				"info: The group remains 3,600 records behind: it consumes 10 records/s while producers write 10/s.",
 		},
 		{ // a small rise, far from the limit
-			progressOf(expiring(lagging(600, 600), private.RetentionUsage{Used: 0.1, PerSecond: 0.001}, none)),
+			progressOf(expiring(lagging(600, 600), kctlmsg.RetentionUsage{Used: 0.1, PerSecond: 0.001}, none)),
 			"info: The group remains 3,600 records behind: it consumes 10 records/s while producers write 10/s.",
 		},
 		{ // it gains
-			progressOf(expiring(lagging(720, 120), private.RetentionUsage{Used: 0.9, PerSecond: -0.001}, none)),
+			progressOf(expiring(lagging(720, 120), kctlmsg.RetentionUsage{Used: 0.9, PerSecond: -0.001}, none)),
 			": The group will catch up in 6 minutes: it consumes 12 records/s while producers write 2/s.",
 		},
 		{departing(3, time.Minute, 0, java), "info: The group rebalances every minute because member app-1 exceeds max.poll.interval.ms."},
@@ -158,15 +158,15 @@ func TestDiagnoseGroup(t *testing.T) {
 		{departing(3, time.Minute, 5*time.Minute, java), ": Up to date."},
 		{departing(3, time.Second, 0, java), ": Up to date."},
 		{
-			departing(3, 5*time.Minute, 0, private.Rebalance{Member: "other#", Late: "m"}),
+			departing(3, 5*time.Minute, 0, kctlmsg.Rebalance{Member: "other#", Late: "m"}),
 			"info: The group rebalances every 5 minutes because member m exceeds max.poll.interval.ms.",
 		},
 		{
-			departing(3, time.Minute, 0, private.Rebalance{Cause: string(group.CauseSessionTimeout), Member: "m"}),
+			departing(3, time.Minute, 0, kctlmsg.Rebalance{Cause: string(group.CauseSessionTimeout), Member: "m"}),
 			"info: The group rebalances every minute because member m stops sending heartbeats.",
 		},
 		{
-			departing(4, time.Minute, 0, private.Rebalance{Cause: left, Member: "pod#"}),
+			departing(4, time.Minute, 0, kctlmsg.Rebalance{Cause: left, Member: "pod#"}),
 			"info: The group rebalances every minute because members keep leaving.",
 		},
 	} {
@@ -198,18 +198,18 @@ func TestAddingConsumersIsAdvisedOnlyIfNoPartitionIsStuck(t *testing.T) {
 }
 
 func TestRebalanceLoopIsReportedOnlyIfGroupIsStalledOrHasNoOffsets(t *testing.T) {
-	loop := departing(8, 25*time.Second, 0, private.Rebalance{Cause: string(group.CauseLeft), Member: "m"})
+	loop := departing(8, 25*time.Second, 0, kctlmsg.Rebalance{Cause: string(group.CauseLeft), Member: "m"})
 	loop.Activity.BackMs = ago(time.Second)
 	for name, c := range map[string]struct {
 		topic        topic
 		wantReported bool
 	}{
 		"keeps up":        {recent(81, 90), false},
-		"stalled":         {topic{Lag: 9, Waiting: private.WaitingPartition{Partitions: 1, SinceMs: ago(time.Hour)}}, true},
+		"stalled":         {topic{Lag: 9, Waiting: kctlmsg.WaitingPartition{Partitions: 1, SinceMs: ago(time.Hour)}}, true},
 		"never committed": {topic{Lag: 9, Uncommitted: 9}, true},
 	} {
 		loop.Topics = progressOf(c.topic).Topics
-		found := fmt.Sprint(groupProblems(&Snapshot{Groups: []private.GroupProgress{loop}}))
+		found := fmt.Sprint(groupProblems(&Snapshot{Groups: []kctlmsg.GroupProgress{loop}}))
 		if strings.Contains(found, "The group rebalances every 25 seconds") != c.wantReported {
 			t.Errorf("%s: %s", name, found)
 		}
@@ -217,7 +217,7 @@ func TestRebalanceLoopIsReportedOnlyIfGroupIsStalledOrHasNoOffsets(t *testing.T)
 }
 
 func TestTwoDeploymentsAreNotARebalanceLoop(t *testing.T) {
-	left := private.Rebalance{Cause: string(group.CauseLeft), Member: "m"}
+	left := kctlmsg.Rebalance{Cause: string(group.CauseLeft), Member: "m"}
 	p := departing(3, 10*time.Second, 12*time.Minute, left)
 	p.Rebalances = append(p.Rebalances, departing(3, 10*time.Second, 0, left).Rebalances...)
 	if s := DiagnoseGroup(p)[0]; s.Reason != ReasonUpToDate {
@@ -237,9 +237,9 @@ func TestGroupArgument(t *testing.T) {
 
 func TestRedactedDiagnosisOmitsUnauthorizedNames(t *testing.T) {
 	p := progressOf(with(lagging(0, 0), func(t *topic) {
-		t.Held = private.WaitingPartition{Partitions: 1, SinceMs: ago(time.Hour), Txn: "secret"}
+		t.Held = kctlmsg.WaitingPartition{Partitions: 1, SinceMs: ago(time.Hour), Txn: "secret"}
 	}), topic{Lost: 5})
-	p.Rebalances = []private.Rebalance{{Reason: "subscribed to t1"}, {Reason: "t1: poll timeout has expired"}}
+	p.Rebalances = []kctlmsg.Rebalance{{Reason: "subscribed to t1"}, {Reason: "t1: poll timeout has expired"}}
 	visible := RedactProgress(p, func(topic string) bool { return topic == "t0" }, func(string) bool { return false })
 	text := fmt.Sprint(visible, DiagnoseGroup(visible))
 	if strings.Contains(text, "secret") || strings.Contains(text, "t1") || !strings.Contains(text, "an open transaction") {
@@ -306,9 +306,9 @@ func TestOnlyAGroupWithoutLagIsUpToDate(t *testing.T) {
 
 func TestTypicalCommitDelayIsNotAWarning(t *testing.T) {
 	const m = time.Minute
-	sink := private.TypicalCommitDelay{WaitMs: (30 * m).Milliseconds(), Rounds: 2}
+	sink := kctlmsg.TypicalCommitDelay{WaitMs: (30 * m).Milliseconds(), Rounds: 2}
 	for name, c := range map[string]struct {
-		habit        private.TypicalCommitDelay
+		habit        kctlmsg.TypicalCommitDelay
 		offset       int64
 		waited, lags time.Duration
 		warns        bool
@@ -319,10 +319,10 @@ func TestTypicalCommitDelayIsNotAWarning(t *testing.T) {
 		"a sink before its commit":  {sink, 7, 50 * m, 65 * m, false},
 		"that was behind after one": {sink, 7, 20 * m, 90 * m, true},
 	} {
-		p := private.GroupProgress{AtMs: ago(0), Members: 1, Activity: private.Activity{Habit: c.habit}}
-		p.Topics = []private.TopicProgress{{
+		p := kctlmsg.GroupProgress{AtMs: ago(0), Members: 1, Activity: kctlmsg.Activity{Habit: c.habit}}
+		p.Topics = []kctlmsg.TopicProgress{{
 			Subscribed: true, Lag: 100, TimeLagMs: c.lags.Milliseconds(), SpanMs: 60_000, Read: 75, Arrived: 100,
-			Waiting: private.WaitingPartition{Partitions: 1, Partition: 3, Offset: c.offset, SinceMs: ago(c.waited)},
+			Waiting: kctlmsg.WaitingPartition{Partitions: 1, Partition: 3, Offset: c.offset, SinceMs: ago(c.waited)},
 		}}
 		if first := DiagnoseGroup(p)[0]; (first.Severity == Warning) != c.warns {
 			t.Errorf("%s: %+v", name, first)

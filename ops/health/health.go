@@ -94,9 +94,9 @@ func Checks() []Check {
 		{BrokerSilentID, "live brokers that do not report the state of their partition logs", PartLogs, brokersSilent, nil},
 		{drainingID, "draining brokers, which do not lead partitions or join ISRs", 0, draining, nil},
 		{"election-waits", "unavailable brokers that block leader elections", 0, electionWaits, nil},
-		{"dir-offline", "log directories that are offline after an I/O error", 0, dirProblemCheck(private.DirOffline), nil},
-		{"dir-stalled", "log directories whose disk is not responding", 0, dirProblemCheck(private.DirStalled), nil},
-		{"dir-full", "log directories that reject writes because the disk is full", 0, dirProblemCheck(private.DirFull), nil},
+		{"dir-offline", "log directories that are offline after an I/O error", 0, dirProblemCheck(kctlmsg.DirOffline), nil},
+		{"dir-stalled", "log directories whose disk is not responding", 0, dirProblemCheck(kctlmsg.DirStalled), nil},
+		{"dir-full", "log directories that reject writes because the disk is full", 0, dirProblemCheck(kctlmsg.DirFull), nil},
 		{"replicas-offline", "brokers with offline replicas", 0, replicasOffline, nil},
 		{"metadata-stalled", "brokers that cannot write their metadata log", 0, metadataStalled, nil},
 		{"metadata-lag", "brokers whose copy of the cluster metadata is out of date", 0, metadataLag, metadataRecheckDelay},
@@ -255,7 +255,7 @@ func (s *Snapshot) runChecks(checks []Check, more []DataGap) (found []Finding, u
 			if f.ID == NotCheckedID && f.Severity != Info {
 				unchecked[c.ID] = true
 			}
-			if f.Topic == private.HiddenName {
+			if f.Topic == kctlmsg.HiddenName {
 				f = c.forHiddenTopic(f)
 			}
 			found = append(found, f)

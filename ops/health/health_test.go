@@ -18,17 +18,17 @@ func healthySnapshot() *Snapshot {
 		Name: "t", MinISR: 2, CleanupPolicy: "delete",
 		Partitions: []Partition{{Leader: 1, Replicas: []int32{1, 2, 3}, ISR: []int32{1, 2, 3}}},
 	}}}
-	s.Controller, s.Applied, s.Nodes, s.Partitions.Total = 1, 9, map[int32]private.Node{}, 1
+	s.Controller, s.Applied, s.Nodes, s.Partitions.Total = 1, 9, map[int32]kctlmsg.Node{}, 1
 	for id := int32(1); id <= 3; id++ {
 		s.Live = append(s.Live, Listener{Broker: id, Host: "kafka_1.example"})
-		s.Brokers = append(s.Brokers, private.Broker{ID: id, State: "alive"})
-		s.Servers = append(s.Servers, private.RaftServer{Broker: id, Voter: true})
-		s.Nodes[id] = private.Node{
-			ID: id, Applied: 9, SupportedLevel: 6, ClusterLevel: 6, Background: &private.BackgroundStatus{},
-			Impairments:  &private.Impairments{},
-			Refusals:     &private.ClientErrors{},
-			Dirs:         []private.LogDir{{Path: "/d", Total: 100 * gib, Usable: 50 * gib, Syncs: &private.SyncDelay{}}},
-			Certificates: []private.Certificate{{Listener: "SSL", Expires: s.Taken.Add(time.Hour)}},
+		s.Brokers = append(s.Brokers, kctlmsg.Broker{ID: id, State: "alive"})
+		s.Servers = append(s.Servers, kctlmsg.RaftServer{Broker: id, Voter: true})
+		s.Nodes[id] = kctlmsg.Node{
+			ID: id, Applied: 9, SupportedLevel: 6, ClusterLevel: 6, Background: &kctlmsg.BackgroundStatus{},
+			Impairments:  &kctlmsg.Impairments{},
+			Refusals:     &kctlmsg.ClientErrors{},
+			Dirs:         []kctlmsg.LogDir{{Path: "/d", Total: 100 * gib, Usable: 50 * gib, Syncs: &kctlmsg.SyncDelay{}}},
+			Certificates: []kctlmsg.Certificate{{Listener: "SSL", Expires: s.Taken.Add(time.Hour)}},
 		}
 	}
 	return s
@@ -36,7 +36,7 @@ func healthySnapshot() *Snapshot {
 
 type fault func(*Snapshot)
 
-func onBroker2(change func(*private.Node)) fault {
+func onBroker2(change func(*kctlmsg.Node)) fault {
 	return func(s *Snapshot) {
 		n := s.Nodes[2]
 		change(&n)
@@ -50,23 +50,23 @@ func deadBroker3(s *Snapshot) {
 }
 
 func dirFault(kind string) fault {
-	return onBroker2(func(n *private.Node) {
-		n.DirProblems = []private.DirProblem{{Path: "/d", Kind: kind, Reason: "the cause"}}
+	return onBroker2(func(n *kctlmsg.Node) {
+		n.DirProblems = []kctlmsg.DirProblem{{Path: "/d", Kind: kind, Reason: "the cause"}}
 	})
 }
 
-func usable(bytes int64) fault { return onBroker2(func(n *private.Node) { n.Dirs[0].Usable = bytes }) }
+func usable(bytes int64) fault { return onBroker2(func(n *kctlmsg.Node) { n.Dirs[0].Usable = bytes }) }
 
 func advertising(host string) fault { return func(s *Snapshot) { s.Live[1].Host = host } }
 
-func logs(reports ...private.DescribeLogsResponse) fault {
+func logs(reports ...kctlmsg.DescribeLogsResponse) fault {
 	return func(s *Snapshot) { s.Logs = reports }
 }
 
 // differing is a difference that only the second broker to report it has seen for a while.
 func differing(age time.Duration) fault {
-	report := func(broker int32, age time.Duration) private.DescribeLogsResponse {
-		return private.DescribeLogsResponse{Broker: broker, Expiry: &private.ExpiryStatus{Mismatches: []private.DefaultMismatch{{
+	report := func(broker int32, age time.Duration) kctlmsg.DescribeLogsResponse {
+		return kctlmsg.DescribeLogsResponse{Broker: broker, Expiry: &kctlmsg.ExpiryStatus{Mismatches: []kctlmsg.DefaultMismatch{{
 			Names: []string{"log.retention.ms"}, Values: map[int32]string{1: "-1", 2: "5", 3: "-1"},
 			AffectsDeletion: true, Effective: "-1", ForMs: age.Milliseconds(),
 		}}}}
@@ -74,8 +74,8 @@ func differing(age time.Duration) fault {
 	return logs(report(1, 0), report(2, age))
 }
 
-func logFault(l private.LogProblem) fault {
-	return logs(private.DescribeLogsResponse{Broker: 2, Logs: []private.LogProblem{l}})
+func logFault(l kctlmsg.LogProblem) fault {
+	return logs(kctlmsg.DescribeLogsResponse{Broker: 2, Logs: []kctlmsg.LogProblem{l}})
 }
 
 func placed(leader int32, replicas, isr []int32) fault {
@@ -84,7 +84,7 @@ func placed(leader int32, replicas, isr []int32) fault {
 
 var (
 	all        = []int32{1, 2, 3}
-	oldSetting = private.DescribeLogsResponse{Settings: []private.LegacySetting{{Resource: "topic t", Name: "n", Reason: "why", Fix: "how"}}}
+	oldSetting = kctlmsg.DescribeLogsResponse{Settings: []kctlmsg.LegacySetting{{Resource: "topic t", Name: "n", Reason: "why", Fix: "how"}}}
 )
 
 // faultCase causes one finding of its id. text is a part of "severity subject: evidence; fix".
@@ -121,24 +121,24 @@ var faults = []faultCase{
 	{"broker-draining", "broker 2 is draining, and", false, func(s *Snapshot) { s.Brokers[1].State = "draining" }},
 	{"broker-draining", "5 of its replicas", true, func(s *Snapshot) { s.Brokers[1].State, s.Brokers[1].OutOfSync = "draining", 5 }},
 	{"election-waits", "for 4 partitions is waiting for broker 2", true, func(s *Snapshot) { s.Brokers[1].LeaderlessPartitions = 4 }},
-	{"dir-offline", "critical broker 2 /d: broker 2: /d is offline: the cause", true, dirFault(private.DirOffline)},
-	{"dir-stalled", "/d is stalled", true, dirFault(private.DirStalled)},
-	{"dir-full", "/d is full", true, dirFault(private.DirFull)},
-	{"replicas-offline", "cannot serve 3", true, onBroker2(func(n *private.Node) { n.OfflineReplicas = 3 })},
-	{"metadata-stalled", "broker 2: the cause", true, onBroker2(func(n *private.Node) { n.MetadataError = "the cause" })},
-	{"metadata-lag", "entry 4 of 9", false, onBroker2(func(n *private.Node) { n.Applied = 4 })},
+	{"dir-offline", "critical broker 2 /d: broker 2: /d is offline: the cause", true, dirFault(kctlmsg.DirOffline)},
+	{"dir-stalled", "/d is stalled", true, dirFault(kctlmsg.DirStalled)},
+	{"dir-full", "/d is full", true, dirFault(kctlmsg.DirFull)},
+	{"replicas-offline", "cannot serve 3", true, onBroker2(func(n *kctlmsg.Node) { n.OfflineReplicas = 3 })},
+	{"metadata-stalled", "broker 2: the cause", true, onBroker2(func(n *kctlmsg.Node) { n.MetadataError = "the cause" })},
+	{"metadata-lag", "entry 4 of 9", false, onBroker2(func(n *kctlmsg.Node) { n.Applied = 4 })},
 	{"several-clusters", "2 clusters, of which only the first is used: A at k1, k3; B at k2", true, func(s *Snapshot) {
 		s.Split = DetectSplit([]ContactedBroker{{"k1", "A"}, {"k2", "B"}, {"k3", "A"}, {"k1", "A"}})
 	}},
-	{"broker-alone", "karst.bootstrap.expect is 3", true, onBroker2(func(n *private.Node) { n.AloneOf = 3 })},
-	{"foreign-cluster", "critical broker 2: the broker rejects gossip", false, onBroker2(func(n *private.Node) {
-		n.Strangers = []private.ForeignBroker{{Addr: "h:7946", Visitor: true}}
+	{"broker-alone", "karst.bootstrap.expect is 3", true, onBroker2(func(n *kctlmsg.Node) { n.AloneOf = 3 })},
+	{"foreign-cluster", "critical broker 2: the broker rejects gossip", false, onBroker2(func(n *kctlmsg.Node) {
+		n.Strangers = []kctlmsg.ForeignBroker{{Addr: "h:7946", Visitor: true}}
 	})},
-	{"foreign-cluster", "h:7946", true, onBroker2(func(n *private.Node) { n.Strangers = []private.ForeignBroker{{Addr: "h:7946"}} })},
-	{"cluster-level", "held back by broker 1", false, onBroker2(func(n *private.Node) { n.SupportedLevel++ })},
+	{"foreign-cluster", "h:7946", true, onBroker2(func(n *kctlmsg.Node) { n.Strangers = []kctlmsg.ForeignBroker{{Addr: "h:7946"}} })},
+	{"cluster-level", "held back by broker 1", false, onBroker2(func(n *kctlmsg.Node) { n.SupportedLevel++ })},
 	{"records-lost", "/t-0.1-stray on broker 2", false, logs(
-		private.DescribeLogsResponse{Broker: 1, Losses: []private.LostRecords{{Topic: "t"}}},
-		private.DescribeLogsResponse{Broker: 2, Strays: []private.StrayLogSummary{
+		kctlmsg.DescribeLogsResponse{Broker: 1, Losses: []kctlmsg.LostRecords{{Topic: "t"}}},
+		kctlmsg.DescribeLogsResponse{Broker: 2, Strays: []kctlmsg.StrayLogSummary{
 			{Topic: "t", Partitions: []int32{0}, Paths: []string{"/t-0.1-stray"}},
 		}},
 	)},
@@ -147,32 +147,32 @@ var faults = []faultCase{
 		false, differing(0),
 	},
 	{"settings-differ", "warning log.retention.ms", false, differing(rollingChangeGrace)},
-	{"clock-skew", "warning broker 2: the broker's clock is 2h behind", false, logs(private.DescribeLogsResponse{
-		Expiry: &private.ExpiryStatus{SkewMs: map[int32]int64{2: -7_200_000}},
+	{"clock-skew", "warning broker 2: the broker's clock is 2h behind", false, logs(kctlmsg.DescribeLogsResponse{
+		Expiry: &kctlmsg.ExpiryStatus{SkewMs: map[int32]int64{2: -7_200_000}},
 	})},
 	{"notify-differs", "set on broker 1, but not on broker 2", false, func(s *Snapshot) {
 		for id, has := range map[int32]bool{1: true, 2: false} {
 			n := s.Nodes[id]
-			n.Notify = &private.NotifyConfig{Webhook: has}
+			n.Notify = &kctlmsg.NotifyConfig{Webhook: has}
 			s.Nodes[id] = n
 		}
 	}},
-	{"certificate-expired", "critical broker 2", false, onBroker2(func(n *private.Node) { n.Certificates[0].Expires = time.Time{} })},
-	{"certificate-expired", "expired at", true, onBroker2(func(n *private.Node) { n.Certificates[0].Expired = true })},
-	{"certificate-invalid", "fails verification: why", false, onBroker2(func(n *private.Node) { n.Certificates[0].Fault = "why" })},
-	{"certificate-issuer-unknown", "info broker 2", false, onBroker2(func(n *private.Node) { n.Certificates[0].Doubt = "why" })},
-	{"certificate-weak", "warning broker 2", false, onBroker2(func(n *private.Node) {
+	{"certificate-expired", "critical broker 2", false, onBroker2(func(n *kctlmsg.Node) { n.Certificates[0].Expires = time.Time{} })},
+	{"certificate-expired", "expired at", true, onBroker2(func(n *kctlmsg.Node) { n.Certificates[0].Expired = true })},
+	{"certificate-invalid", "fails verification: why", false, onBroker2(func(n *kctlmsg.Node) { n.Certificates[0].Fault = "why" })},
+	{"certificate-issuer-unknown", "info broker 2", false, onBroker2(func(n *kctlmsg.Node) { n.Certificates[0].Doubt = "why" })},
+	{"certificate-weak", "warning broker 2", false, onBroker2(func(n *kctlmsg.Node) {
 		n.Certificates[0].Doubt, n.Certificates[0].Weak = "why", true
 	})},
 	{"certificate-client-expiring", "warning client CN=a b", false, clientCertificate(false)},
 	{"certificate-client-untrusted", "revoke 'CN=a b'", false, clientCertificate(true)},
 	{"certificate-refused", "broker 2 to broker 3 is rejected: x509: why", true, handshakeFailsOn2("k3:9093")},
-	{"certificate-renewal-rejected", "warning broker 2", false, onBroker2(func(n *private.Node) { n.Certificates[0].Rejected = true })},
+	{"certificate-renewal-rejected", "warning broker 2", false, onBroker2(func(n *kctlmsg.Node) { n.Certificates[0].Rejected = true })},
 	{"broker-crashing", "3 times in 60s", false, crashed(60, 40, 20)},
-	{"certificate-expiring", "of listener SSL expires at", false, onBroker2(func(n *private.Node) { n.Certificates[0].Expiring = true })},
+	{"certificate-expiring", "of listener SSL expires at", false, onBroker2(func(n *kctlmsg.Node) { n.Certificates[0].Expiring = true })},
 	{
 		"crl-outdated", "warning broker 2: listener SSL: old",
-		false, onBroker2(func(n *private.Node) { n.Certificates[0].CRLProblem = "old" }),
+		false, onBroker2(func(n *kctlmsg.Node) { n.Certificates[0].CRLProblem = "old" }),
 	},
 	{
 		"group-acls-ignored", "warning broker 1: ACLs for Group principals are not enforced", false,
@@ -186,31 +186,31 @@ var faults = []faultCase{
 	{"disk-filling", "warning broker 2 /d: 92%", false, usable(8 * gib)},
 	{"disk-filling", "critical broker 2 /d", false, usable(4 * gib)},
 	{"disk-filling", "critical broker 7 /k", false, func(s *Snapshot) { s.Disks = []Disk{{7, "/k", 100, 1}} }},
-	{"disk-filling", "; add disk space, or remove the other files", false, onBroker2(func(n *private.Node) {
+	{"disk-filling", "; add disk space, or remove the other files", false, onBroker2(func(n *kctlmsg.Node) {
 		n.Dirs[0].Usable, n.Dirs[0].LogBytes = 8*gib, new(int64(gib))
 	})},
-	{"disk-filling", "; add disk space, or lower retention.ms", false, onBroker2(func(n *private.Node) {
+	{"disk-filling", "; add disk space, or lower retention.ms", false, onBroker2(func(n *kctlmsg.Node) {
 		n.Dirs[0].Usable, n.Dirs[0].LogBytes = 8*gib, new(int64(50*gib))
 	})},
 	{"sync-overdue", "info broker 2 /d: the disk is not keeping up with writes", false, syncsLate(18, 299, false)},
 	{"sync-overdue", "no action is needed; this clears soon", false, syncsLate(81, 50, true)},
 	{"sync-overdue", "warning broker 2 /d: the disk has not kept up with writes for 5m", false, syncsLate(2, 300, false)},
 	{"sync-overdue", "increase the disk's throughput", false, syncsLate(20, 300, true)},
-	{"disk-size-unknown", "info broker 2 /d", false, onBroker2(func(n *private.Node) { n.Dirs[0].Total = 0 })},
-	{"disk-filling", "/a: 97% of 100 GiB used; other log directories on the same file system: /b;", false, onBroker2(func(n *private.Node) {
-		n.Dirs = append(n.Dirs, private.LogDir{Path: "/a", Total: 100 * gib, Usable: 3 * gib},
-			private.LogDir{Path: "/b", Total: 100 * gib, Usable: 3 * gib})
+	{"disk-size-unknown", "info broker 2 /d", false, onBroker2(func(n *kctlmsg.Node) { n.Dirs[0].Total = 0 })},
+	{"disk-filling", "/a: 97% of 100 GiB used; other log directories on the same file system: /b;", false, onBroker2(func(n *kctlmsg.Node) {
+		n.Dirs = append(n.Dirs, kctlmsg.LogDir{Path: "/a", Total: 100 * gib, Usable: 3 * gib},
+			kctlmsg.LogDir{Path: "/b", Total: 100 * gib, Usable: 3 * gib})
 	})},
-	{"records-lost", "t-4 has lost records within offsets 5 to 8 (detected 1970-01-01T", false, logs(private.DescribeLogsResponse{
-		Broker: 2, Losses: []private.LostRecords{{Topic: "t", Partition: 4, From: 5, To: 9, Certain: true}},
+	{"records-lost", "t-4 has lost records within offsets 5 to 8 (detected 1970-01-01T", false, logs(kctlmsg.DescribeLogsResponse{
+		Broker: 2, Losses: []kctlmsg.LostRecords{{Topic: "t", Partition: 4, From: 5, To: 9, Certain: true}},
 	})},
 	{"stray-logs", "info t on broker 2: the broker still stores 9 B in 2 stray logs that it no longer serves " +
-		"(partitions 0,4). Status of each log: why; the stray log data", false, logs(private.DescribeLogsResponse{
-		Broker: 2, Strays: []private.StrayLogSummary{{Topic: "t", Partitions: []int32{0, 4}, Bytes: 9, Reason: "why"}},
+		"(partitions 0,4). Status of each log: why; the stray log data", false, logs(kctlmsg.DescribeLogsResponse{
+		Broker: 2, Strays: []kctlmsg.StrayLogSummary{{Topic: "t", Partitions: []int32{0, 4}, Bytes: 9, Reason: "why"}},
 	})},
 	{"stray-logs", "warning t on broker 2", false, func(s *Snapshot) {
 		s.Nodes[2].Dirs[0].StrayBytes = 5 * gib
-		s.Logs = []private.DescribeLogsResponse{{Broker: 2, Strays: []private.StrayLogSummary{{Topic: "t", Kept: true}}}}
+		s.Logs = []kctlmsg.DescribeLogsResponse{{Broker: 2, Strays: []kctlmsg.StrayLogSummary{{Topic: "t", Kept: true}}}}
 	}},
 	{"leaderless", "lost, run `kctl partition elect --unclean t`", false, placed(-1, []int32{7, 1}, nil)},
 	{"leaderless", "lost, run `kctl cluster decommission 7 --give-up`", false, placed(-1, []int32{7, 8}, nil)},
@@ -219,30 +219,30 @@ var faults = []faultCase{
 		s.Cluster = Cluster{}
 	}},
 	{"under-replicated", "removed from the cluster; run `kctl cluster decommission 7` to replace", false, placed(1, []int32{1, 2, 7}, all[:2])},
-	{"log-damaged", "t-0 on broker 2: offsets 3 to 8: bad; no repair is needed as long", false, logFault(private.LogProblem{
-		Topic: "t", Kind: private.LogCorrupt, Reason: "bad", From: 3, To: 9,
+	{"log-damaged", "t-0 on broker 2: offsets 3 to 8: bad; no repair is needed as long", false, logFault(kctlmsg.LogProblem{
+		Topic: "t", Kind: kctlmsg.LogCorrupt, Reason: "bad", From: 3, To: 9,
 	})},
-	{"log-damaged", "kctl storage repair", false, logFault(private.LogProblem{Topic: "alone", Kind: private.LogCorrupt, Reason: "bad"})},
-	{"log-unopened", "t-0 on broker 2: why", false, logFault(private.LogProblem{Topic: "t", Kind: private.LogOpenFailed, Reason: "why"})},
-	{"log-unopened", "do not delete this log", false, logFault(private.LogProblem{
-		Topic: "t", Kind: private.LogOpenFailed, Reason: "why", Cause: private.CauseMetadataOlderThanLog,
+	{"log-damaged", "kctl storage repair", false, logFault(kctlmsg.LogProblem{Topic: "alone", Kind: kctlmsg.LogCorrupt, Reason: "bad"})},
+	{"log-unopened", "t-0 on broker 2: why", false, logFault(kctlmsg.LogProblem{Topic: "t", Kind: kctlmsg.LogOpenFailed, Reason: "why"})},
+	{"log-unopened", "do not delete this log", false, logFault(kctlmsg.LogProblem{
+		Topic: "t", Kind: kctlmsg.LogOpenFailed, Reason: "why", Cause: kctlmsg.CauseMetadataOlderThanLog,
 	})},
-	{"replicas-differ", "t:0 --away-from 2 -r 2", false, logFault(private.LogProblem{Topic: "t", Kind: private.LogDiffers, To: 6})},
-	{"replica-ahead", "offsets 3 to 6", false, logFault(private.LogProblem{Topic: "t", Kind: private.LogAheadOfLeader, From: 3, To: 7})},
-	{"leader-behind-archive", "cannot use 2 partitions until the leader", true, onBroker2(func(n *private.Node) { n.WaitingLeaders = 2 })},
-	{"leader-behind-archive", "critical t-0 on broker 2: why", false, logFault(private.LogProblem{
-		Topic: "t", Kind: private.LogAwaitsArchive, Reason: "why",
+	{"replicas-differ", "t:0 --away-from 2 -r 2", false, logFault(kctlmsg.LogProblem{Topic: "t", Kind: kctlmsg.LogDiffers, To: 6})},
+	{"replica-ahead", "offsets 3 to 6", false, logFault(kctlmsg.LogProblem{Topic: "t", Kind: kctlmsg.LogAheadOfLeader, From: 3, To: 7})},
+	{"leader-behind-archive", "cannot use 2 partitions until the leader", true, onBroker2(func(n *kctlmsg.Node) { n.WaitingLeaders = 2 })},
+	{"leader-behind-archive", "critical t-0 on broker 2: why", false, logFault(kctlmsg.LogProblem{
+		Topic: "t", Kind: kctlmsg.LogAwaitsArchive, Reason: "why",
 	})},
-	{"retention-held", "until 2030-03-17T17:46:40Z; run `kctl topic trim t --before-offset 0:0", false, logFault(private.LogProblem{
-		Topic: "t", Kind: private.LogCleanupBlocked, HeldBy: "timestamps", UntilMs: 1_900_000_000_000,
+	{"retention-held", "until 2030-03-17T17:46:40Z; run `kctl topic trim t --before-offset 0:0", false, logFault(kctlmsg.LogProblem{
+		Topic: "t", Kind: kctlmsg.LogCleanupBlocked, HeldBy: "timestamps", UntilMs: 1_900_000_000_000,
 	})},
-	{"retention-held", "info broker 0: the system clock jumped by 2h", false, logs(private.DescribeLogsResponse{ClockJumpMs: 7_200_000})},
-	{"retention-held", "warning broker 0: the system clock", false, logs(private.DescribeLogsResponse{ClockJumpMs: 5 * 86_400_000})},
-	{"hanging-transaction", "critical t-0", false, func(s *Snapshot) { s.Hanging = []private.OpenTxn{{Topic: "t"}} }},
-	{"policy-unknown", "warning t", false, logs(private.DescribeLogsResponse{UnknownPolicy: []private.UnknownPolicy{{Topic: "t", KeepsAll: true}}})},
-	{"policy-unknown", "critical t", false, logs(private.DescribeLogsResponse{UnknownPolicy: []private.UnknownPolicy{{Topic: "t"}}})},
-	{"retention-raised", "info t", false, logs(private.DescribeLogsResponse{Raised: []private.RaisedLimit{{Topic: "t", Name: "n"}}})},
-	{"data-outside-volume", "/logs is in memory", false, logs(private.DescribeLogsResponse{Ephemeral: "/logs is in memory"})},
+	{"retention-held", "info broker 0: the system clock jumped by 2h", false, logs(kctlmsg.DescribeLogsResponse{ClockJumpMs: 7_200_000})},
+	{"retention-held", "warning broker 0: the system clock", false, logs(kctlmsg.DescribeLogsResponse{ClockJumpMs: 5 * 86_400_000})},
+	{"hanging-transaction", "critical t-0", false, func(s *Snapshot) { s.Hanging = []kctlmsg.OpenTxn{{Topic: "t"}} }},
+	{"policy-unknown", "warning t", false, logs(kctlmsg.DescribeLogsResponse{UnknownPolicy: []kctlmsg.UnknownPolicy{{Topic: "t", KeepsAll: true}}})},
+	{"policy-unknown", "critical t", false, logs(kctlmsg.DescribeLogsResponse{UnknownPolicy: []kctlmsg.UnknownPolicy{{Topic: "t"}}})},
+	{"retention-raised", "info t", false, logs(kctlmsg.DescribeLogsResponse{Raised: []kctlmsg.RaisedLimit{{Topic: "t", Name: "n"}}})},
+	{"data-outside-volume", "/logs is in memory", false, logs(kctlmsg.DescribeLogsResponse{Ephemeral: "/logs is in memory"})},
 	{"setting-outdated", "warning topic t n: why; how", false, logs(oldSetting, oldSetting)},
 	{"leaderless", "critical t (1 of 1 partitions)", false, placed(-1, all, nil)},
 	{"leaderless", "critical the cluster: 1 of 1", true, func(s *Snapshot) { s.Partitions.Leaderless = 1 }},
@@ -251,11 +251,11 @@ var faults = []faultCase{
 	{"under-replicated", "warning broker 3: the broker has 1 replica out of sync", false, placed(1, all, all[:2])},
 	{"under-replicated", "warning the cluster", true, func(s *Snapshot) { s.Partitions.UnderReplicated = 1 }},
 	{"unbalanced", "broker 4 has 0 B in 0 replicas, but would have 8.0 MiB in 9 replicas", false, func(s *Snapshot) {
-		share := private.BrokerPlan{Broker: 4, After: private.BrokerLoad{Replicas: 9, Bytes: 8 << 20}}
-		s.Balance.Plan = &private.RebalancePlan{Brokers: []private.BrokerPlan{share}}
+		share := kctlmsg.BrokerPlan{Broker: 4, After: kctlmsg.BrokerLoad{Replicas: 9, Bytes: 8 << 20}}
+		s.Balance.Plan = &kctlmsg.RebalancePlan{Brokers: []kctlmsg.BrokerPlan{share}}
 	}},
 	{"balance-paused", "balancing is paused: that. Balancing is needed because why", false, func(s *Snapshot) {
-		s.Balance = private.BalanceStatus{Auto: true, Cause: "why", Paused: "that"}
+		s.Balance = kctlmsg.BalanceStatus{Auto: true, Cause: "why", Paused: "that"}
 	}},
 	{"single-replica", "replication factor is 1 in a cluster of 3 brokers", false, placed(1, all[:1], all[:1])},
 	{"single-replica", "3 brokers, so a single disk failure loses data; start the brokers that are down, then run " +
@@ -298,21 +298,21 @@ var faults = []faultCase{
 		s.Groups = append(s.Groups, p)
 	}},
 	{"group-lost-records", "warning group g: The group has lost 5", false, func(s *Snapshot) {
-		s.Groups = append(s.Groups, progressOf(topic{Missed: private.MissedRecords{Records: 5}}))
+		s.Groups = append(s.Groups, progressOf(topic{Missed: kctlmsg.MissedRecords{Records: 5}}))
 	}},
 	{"groups-left-out", "info the cluster", false, func(s *Snapshot) { s.GroupsLeftOut = 9 }},
 	{"groups-left-out", "warning the cluster", false, func(s *Snapshot) { s.GroupsLeftOut, s.LiveGroupsLeftOut = 9, 1 }},
 	{"dead-letters-unusable", "warning group g: The group's dead-letter topic dlq.t does not exist", false, func(s *Snapshot) {
 		g := progressOf(topic{})
-		g.Letters = private.DeadLetterTopic{Name: "dlq.t", Fault: private.DLQNotFound}
+		g.Letters = kctlmsg.DeadLetterTopic{Name: "dlq.t", Fault: kctlmsg.DLQNotFound}
 		s.Groups = append(s.Groups, g)
 	}},
 	{"records-failing", "warning group g: The group failed to process 20 records", false, func(s *Snapshot) {
-		s.Groups = append(s.Groups, progressOf(topic{Queue: private.ShareProgress{Failed: 20}}))
+		s.Groups = append(s.Groups, progressOf(topic{Queue: kctlmsg.ShareProgress{Failed: 20}}))
 	}},
 	{"records-given-up", "warning group g: The group discarded 20 records", false, func(s *Snapshot) {
-		dropped := map[int32]private.DiscardStreak{0: {Records: 20}}
-		s.Groups = append(s.Groups, progressOf(topic{Queue: private.ShareProgress{Dropped: dropped}}))
+		dropped := map[int32]kctlmsg.DiscardStreak{0: {Records: 20}}
+		s.Groups = append(s.Groups, progressOf(topic{Queue: kctlmsg.ShareProgress{Dropped: dropped}}))
 	}},
 	{NotCheckedID, "warning this: that", false, func(s *Snapshot) { s.Gaps = []DataGap{{What: "this", Why: "that"}} }},
 	{NotCheckedID, "info 1 partition", false, func(s *Snapshot) { s.Topics = nil }},
@@ -355,9 +355,9 @@ func TestEveryFaultProducesItsFinding(t *testing.T) {
 
 func TestTransientProblemsAreNotReported(t *testing.T) {
 	for name, cause := range map[string]fault{
-		"metadata lag":   onBroker2(func(n *private.Node) { n.Applied = 4 }),
+		"metadata lag":   onBroker2(func(n *kctlmsg.Node) { n.Applied = 4 }),
 		"a late replica": placed(1, all, all[:2]),
-		"a late marker":  func(s *Snapshot) { s.Hanging = []private.OpenTxn{{Topic: "t"}} },
+		"a late marker":  func(s *Snapshot) { s.Hanging = []kctlmsg.OpenTxn{{Topic: "t"}} },
 	} {
 		s := healthySnapshot()
 		cause(s)
@@ -426,7 +426,7 @@ func TestFullDiskGetsNoForecast(t *testing.T) {
 	s := healthySnapshot()
 	s.Growth = true
 	usable(gib)(s)
-	dirFault(private.DirFull)(s)
+	dirFault(kctlmsg.DirFull)(s)
 	for _, n := range s.Nodes {
 		n.Dirs[0].Grown, n.Dirs[0].GrownInMs = 1<<20, 1000
 	}
@@ -442,7 +442,7 @@ func TestTrimIsAdvisedOnlyWhereItIsAllowed(t *testing.T) {
 	}{{"delete", false, true}, {"compact,delete", false, true}, {"compact", false, false}, {"delete", true, false}} {
 		s := healthySnapshot()
 		s.Topics[0].CleanupPolicy, s.Topics[0].Internal = c.policy, c.internal
-		logFault(private.LogProblem{Topic: "t", Kind: private.LogCleanupBlocked, HeldBy: "timestamps"})(s)
+		logFault(kctlmsg.LogProblem{Topic: "t", Kind: kctlmsg.LogCleanupBlocked, HeldBy: "timestamps"})(s)
 		if text := findingTexts(s, "retention-held")[0]; strings.Contains(text, "topic trim") != c.trim {
 			t.Errorf("%+v: %s", c, text)
 		}
@@ -451,7 +451,7 @@ func TestTrimIsAdvisedOnlyWhereItIsAllowed(t *testing.T) {
 
 // The open transaction has epoch 5.
 func TestHangingTransactionDetectionAndOutcome(t *testing.T) {
-	type known = private.CoordinatorTxnState
+	type known = kctlmsg.CoordinatorTxnState
 	const live = TxnOutcome("")
 	for _, c := range []struct {
 		coordinator *known
@@ -473,7 +473,7 @@ func TestHangingTransactionDetectionAndOutcome(t *testing.T) {
 		{&known{State: "CompleteCommit", Epoch: 6, Version: -1}, TxnProbablyCommitted},
 		{&known{State: "CompleteAbort", Epoch: 6}, TxnProbablyAborted},
 	} {
-		open, got := private.OpenTxn{Epoch: 5, Coordinator: c.coordinator}, live
+		open, got := kctlmsg.OpenTxn{Epoch: 5, Coordinator: c.coordinator}, live
 		if IsHanging(open) {
 			got = TxnOutcomeOf(open)
 		}

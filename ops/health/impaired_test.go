@@ -17,7 +17,7 @@ func together(causes ...fault) fault {
 	}
 }
 
-func withImpairments(change func(*private.Impairments)) fault {
+func withImpairments(change func(*kctlmsg.Impairments)) fault {
 	return func(s *Snapshot) {
 		for i := range s.Brokers {
 			s.Brokers[i].ClusterAddr, s.Brokers[i].Replicas = fmt.Sprintf("k%d:9093", i+1), 1
@@ -27,22 +27,22 @@ func withImpairments(change func(*private.Impairments)) fault {
 }
 
 func impaired3(cause string) fault {
-	return withImpairments(func(v *private.Impairments) {
-		v.Brokers = []private.ImpairedBroker{{ID: 3, Cause: cause, Evidence: "measured", ForMs: 5000}}
+	return withImpairments(func(v *kctlmsg.Impairments) {
+		v.Brokers = []kctlmsg.ImpairedBroker{{ID: 3, Cause: cause, Evidence: "measured", ForMs: 5000}}
 	})
 }
 
 func brokenLink(a, b, blamed int32, blocked int) fault {
-	return withImpairments(func(v *private.Impairments) {
-		v.Links = append(v.Links, private.ImpairedLink{A: a, B: b, Cause: "unreachable", Blamed: blamed, Blocked: blocked})
+	return withImpairments(func(v *kctlmsg.Impairments) {
+		v.Links = append(v.Links, kctlmsg.ImpairedLink{A: a, B: b, Cause: "unreachable", Blamed: blamed, Blocked: blocked})
 	})
 }
 
 var (
 	closedPort       = together(impaired3("unreachable"), brokenLink(1, 3, 3, 0), brokenLink(2, 3, 3, 0))
-	namedOnly        = withImpairments(func(v *private.Impairments) { v.NamedOnly = true })
-	recoveringBroker = withImpairments(func(v *private.Impairments) { v.Brokers[0].Recovering = true })
-	lapsed2          = onBroker2(func(n *private.Node) { n.LapsedLeaders = 4 })
+	namedOnly        = withImpairments(func(v *kctlmsg.Impairments) { v.NamedOnly = true })
+	recoveringBroker = withImpairments(func(v *kctlmsg.Impairments) { v.Brokers[0].Recovering = true })
+	lapsed2          = onBroker2(func(n *kctlmsg.Node) { n.LapsedLeaders = 4 })
 )
 
 var impairmentFaults = []faultCase{
@@ -56,8 +56,8 @@ var impairmentFaults = []faultCase{
 	{"leader-cut-off", "at least 2 partitions", true, brokenLink(2, 3, networkCauseID, 2)},
 	{"leader-cut-off", "broker 2 rejects requests for 4 partitions", true, lapsed2},
 	{"gossip-unreachable", "broker 3: brokers 1 and 2 cannot", false, logs(
-		private.DescribeLogsResponse{Broker: 1, GossipUnreachable: all[2:]}, private.DescribeLogsResponse{Broker: 2, GossipUnreachable: all[2:]},
-		private.DescribeLogsResponse{Broker: 3, GossipUnreachable: all[:2]})},
+		kctlmsg.DescribeLogsResponse{Broker: 1, GossipUnreachable: all[2:]}, kctlmsg.DescribeLogsResponse{Broker: 2, GossipUnreachable: all[2:]},
+		kctlmsg.DescribeLogsResponse{Broker: 3, GossipUnreachable: all[:2]})},
 	{NotCheckedID, "warning impaired", false, func(s *Snapshot) {
 		for id, n := range s.Nodes {
 			n.Impairments = nil
@@ -126,9 +126,9 @@ func TestSlowBrokerAloneDoesNotMakeClusterUnhealthy(t *testing.T) {
 func TestLinksAreNamedByRacksOnlyIfAllBetweenThemAreBad(t *testing.T) {
 	var c Cluster
 	for id, rack := range "aabc" {
-		c.Brokers = append(c.Brokers, private.Broker{ID: int32(id), Rack: string(rack)})
+		c.Brokers = append(c.Brokers, kctlmsg.Broker{ID: int32(id), Rack: string(rack)})
 	}
-	got := c.linksText([]private.ImpairedLink{{A: 0, B: 2}, {A: 0, B: 3}, {A: 1, B: 2}})
+	got := c.linksText([]kctlmsg.ImpairedLink{{A: 0, B: 2}, {A: 0, B: 3}, {A: 1, B: 2}})
 	if got != "between racks a and b, and between brokers 0 and 3" {
 		t.Error(got)
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 func crashed(secondsAgo ...int64) fault {
-	return onBroker2(func(n *private.Node) {
+	return onBroker2(func(n *kctlmsg.Node) {
 		for _, s := range secondsAgo {
 			n.CrashesAgoMs = append(n.CrashesAgoMs, 1000*s)
 		}
@@ -37,9 +37,9 @@ func TestCrashLoopIsReportedWhileItContinues(t *testing.T) {
 }
 
 func TestFullDiskIsRootCauseOfItsEffects(t *testing.T) {
-	found := alertsAfter(dirFault(private.DirFull), usable(gib), placed(1, all[:2], all[:1]),
-		onBroker2(func(n *private.Node) {
-			n.Background.Failing = []private.FailingTask{{Part: string(failing.Replication)}}
+	found := alertsAfter(dirFault(kctlmsg.DirFull), usable(gib), placed(1, all[:2], all[:1]),
+		onBroker2(func(n *kctlmsg.Node) {
+			n.Background.Failing = []kctlmsg.FailingTask{{Part: string(taskhealth.Replication)}}
 		}),
 		withClientErrors(failedWrites("NOT_ENOUGH_REPLICAS")))
 	for _, id := range []string{"disk-filling", "under-min-isr", "under-replicated", "background-failing", "requests-failing"} {
@@ -47,22 +47,22 @@ func TestFullDiskIsRootCauseOfItsEffects(t *testing.T) {
 			t.Errorf("%s does not follow from the disk: %+v", id, found)
 		}
 	}
-	if found := alertsAfter(dirFault(private.DirFull), placed(1, all, all[:2])); CountRootCauses(found) != 2 {
+	if found := alertsAfter(dirFault(kctlmsg.DirFull), placed(1, all, all[:2])); CountRootCauses(found) != 2 {
 		t.Errorf("another broker's replica follows from the disk: %+v", found)
 	}
 }
 
 func TestEachErrorAndUserHasItsOwnIncidentKey(t *testing.T) {
 	keys := map[string]bool{}
-	for _, f := range alertsAfter(onBroker2(func(n *private.Node) {
+	for _, f := range alertsAfter(onBroker2(func(n *kctlmsg.Node) {
 		n.Accepted = AcceptDigests(nil)
-		for _, who := range []private.Client{{User: "User:a"}, {User: "User:b"}, {Host: "h1"}, {Host: "h2"}} {
-			for _, r := range []private.ErrorStreak{
+		for _, who := range []kctlmsg.Client{{User: "User:a"}, {User: "User:b"}, {Host: "h1"}, {Host: "h2"}} {
+			for _, r := range []kctlmsg.ErrorStreak{
 				{Error: "LOGIN_FAILED", BeforeLogin: true},
 				{Error: "MESSAGE_TOO_LARGE", Topic: "t"},
 				{Error: "TOPIC_AUTHORIZATION_FAILED", Topic: "t"},
 			} {
-				r.Clients = []private.Client{who}
+				r.Clients = []kctlmsg.Client{who}
 				n.Refusals.Lasting = append(n.Refusals.Lasting, r)
 			}
 		}
@@ -92,7 +92,7 @@ func TestAcceptEntryMatchesFindings(t *testing.T) {
 		{"dir-full", []Finding{{ID: "dir-full", Severity: Critical}}, false},
 		{slow.ID, []Finding{slow, {Severity: Critical, Cause: slow.ID}}, false},
 	} {
-		Cluster{Nodes: map[int32]private.Node{1: {Accepted: AcceptDigests([]string{c.entry})}}}.MarkAccepted(c.found)
+		Cluster{Nodes: map[int32]kctlmsg.Node{1: {Accepted: AcceptDigests([]string{c.entry})}}}.MarkAccepted(c.found)
 		if c.found[0].Accepted != c.want {
 			t.Errorf("%q: %+v", c.entry, c.found)
 		}
@@ -101,8 +101,8 @@ func TestAcceptEntryMatchesFindings(t *testing.T) {
 
 func TestObjectStoreRaisesNoAlertDuringStartup(t *testing.T) {
 	for uptimeMs, want := range map[int64]int{3000: 0, 60_000: 2} {
-		found := alertsAfter(onBroker2(func(n *private.Node) { n.UptimeMs = uptimeMs }), func(s *Snapshot) {
-			s.Archive = ArchiveReports{{Store: "s3://b", HaltReason: "why", Starting: true, Backups: &private.BackupStatus{Enabled: true}}}
+		found := alertsAfter(onBroker2(func(n *kctlmsg.Node) { n.UptimeMs = uptimeMs }), func(s *Snapshot) {
+			s.Archive = ArchiveReports{{Store: "s3://b", HaltReason: "why", Starting: true, Backups: &kctlmsg.BackupStatus{Enabled: true}}}
 		})
 		if len(found) != want {
 			t.Errorf("after %d ms: %+v", uptimeMs, found)
@@ -123,8 +123,8 @@ func TestAcceptingOneClientErrorDoesNotSilenceOthers(t *testing.T) {
 		{ID: clientsRejectedID, Severity: Warning, Subject: "pay", Kind: "MESSAGE_TOO_LARGE for User:b"},
 	}
 	for subject, both := range map[string]bool{found[0].ExactSubject(): false, "pay": true} {
-		node := private.Node{Accepted: AcceptDigests([]string{AcceptEntry(clientsRejectedID, subject)})}
-		Cluster{Nodes: map[int32]private.Node{1: node}}.MarkAccepted(found)
+		node := kctlmsg.Node{Accepted: AcceptDigests([]string{AcceptEntry(clientsRejectedID, subject)})}
+		Cluster{Nodes: map[int32]kctlmsg.Node{1: node}}.MarkAccepted(found)
 		if !found[0].Accepted || found[1].Accepted != both {
 			t.Errorf("with %q accepted: %+v", subject, found)
 		}
@@ -132,7 +132,7 @@ func TestAcceptingOneClientErrorDoesNotSilenceOthers(t *testing.T) {
 }
 
 func TestCompactionOutOfSpaceIsAttributedToFullDisk(t *testing.T) {
-	s := &Snapshot{Logs: []private.DescribeLogsResponse{{Broker: 2, Logs: []private.LogProblem{{Kind: private.LogCleanupBlocked, HeldBy: "room"}}}}}
+	s := &Snapshot{Logs: []kctlmsg.DescribeLogsResponse{{Broker: 2, Logs: []kctlmsg.LogProblem{{Kind: kctlmsg.LogCleanupBlocked, HeldBy: "room"}}}}}
 	found := groupUnderFullDisks(append(cleanupBlocked(s), Finding{ID: dirFullID, needsSpaceOn: []int32{2}}))
 	if !found[1].IsCausedBy(found[0]) {
 		t.Errorf("%+v", found)

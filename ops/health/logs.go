@@ -13,7 +13,7 @@ import (
 )
 
 // logsOfKind makes a finding of each log with a kind of problem.
-func (s *Snapshot) logsOfKind(kind string, describe func(broker int32, l private.LogProblem) Finding) (out []Finding) {
+func (s *Snapshot) logsOfKind(kind string, describe func(broker int32, l kctlmsg.LogProblem) Finding) (out []Finding) {
 	for _, a := range s.Logs {
 		for _, l := range a.Logs {
 			if l.Kind == kind {
@@ -26,7 +26,7 @@ func (s *Snapshot) logsOfKind(kind string, describe func(broker int32, l private
 	return out
 }
 
-func (s *Snapshot) partitionOf(l private.LogProblem) Partition {
+func (s *Snapshot) partitionOf(l kctlmsg.LogProblem) Partition {
 	for _, p := range s.topic(l.Topic).Partitions {
 		if p.Index == l.Partition {
 			return p
@@ -35,7 +35,7 @@ func (s *Snapshot) partitionOf(l private.LogProblem) Partition {
 	return Partition{}
 }
 
-func atOffsets(l private.LogProblem) string {
+func atOffsets(l kctlmsg.LogProblem) string {
 	if l.To <= l.From {
 		return l.Reason
 	}
@@ -43,9 +43,9 @@ func atOffsets(l private.LogProblem) string {
 }
 
 func logsFailedToOpen(s *Snapshot) []Finding {
-	return s.logsOfKind(private.LogOpenFailed, func(_ int32, l private.LogProblem) Finding {
+	return s.logsOfKind(kctlmsg.LogOpenFailed, func(_ int32, l kctlmsg.LogProblem) Finding {
 		fix := "fix the cause, then restart the broker; no restart is needed if the cause is a full or stalled disk"
-		if l.Cause.Is(private.CauseMetadataOlderThanLog, l.Reason) {
+		if l.Cause.Is(kctlmsg.CauseMetadataOlderThanLog, l.Reason) {
 			fix = "do not delete this log: it is not corrupt. Stop all brokers, and recover the metadata with kctl " +
 				"cluster recover, as described in docs/backup.md#restore-disk-snapshots"
 		}
@@ -54,12 +54,12 @@ func logsFailedToOpen(s *Snapshot) []Finding {
 }
 
 // directoryOf is the log's directory as a word of a shell.
-func directoryOf(l private.LogProblem) string {
+func directoryOf(l kctlmsg.LogProblem) string {
 	return humanize.ShellQuote(cmp.Or(l.Dir, fmt.Sprintf("LOG_DIR/%s-%d", l.Topic, l.Partition)))
 }
 
 func logsCorrupt(s *Snapshot) []Finding {
-	return s.logsOfKind(private.LogCorrupt, func(broker int32, l private.LogProblem) Finding {
+	return s.logsOfKind(kctlmsg.LogCorrupt, func(broker int32, l kctlmsg.LogProblem) Finding {
 		p := s.partitionOf(l)
 		fix := fmt.Sprintf("repair the log. Stop broker %d. On its machine, as the broker's user, run `kctl storage "+
 			"repair %s --dry-run` to list the unreadable records, and `kctl storage repair %[2]s --yes` to discard "+
@@ -85,7 +85,7 @@ func logsCorrupt(s *Snapshot) []Finding {
 // fix removes the wrong replica and adds it again, which also works when every broker has a
 // replica.
 func replicasDiffer(s *Snapshot) []Finding {
-	return s.logsOfKind(private.LogDiffers, func(broker int32, l private.LogProblem) Finding {
+	return s.logsOfKind(kctlmsg.LogDiffers, func(broker int32, l kctlmsg.LogProblem) Finding {
 		replicas, partition := max(2, len(s.partitionOf(l).Replicas)), fmt.Sprintf("%s:%d", l.Topic, l.Partition)
 		return Finding{
 			Severity: Critical, Evidence: atOffsets(l),
@@ -101,7 +101,7 @@ func replicasDiffer(s *Snapshot) []Finding {
 }
 
 func replicasAhead(s *Snapshot) []Finding {
-	return s.logsOfKind(private.LogAheadOfLeader, func(_ int32, l private.LogProblem) Finding {
+	return s.logsOfKind(kctlmsg.LogAheadOfLeader, func(_ int32, l kctlmsg.LogProblem) Finding {
 		return Finding{
 			Severity: Critical, Evidence: atOffsets(l),
 			Fix: "do not delete this replica's files, because they may be the only copy of these records. The " +
@@ -115,10 +115,10 @@ func replicasAhead(s *Snapshot) []Finding {
 // leadersBehindArchive names the partitions if the snapshot has the brokers' logs, and otherwise
 // counts them.
 func leadersBehindArchive(s *Snapshot) []Finding {
-	out := s.logsOfKind(private.LogAwaitsArchive, func(_ int32, l private.LogProblem) Finding {
+	out := s.logsOfKind(kctlmsg.LogAwaitsArchive, func(_ int32, l kctlmsg.LogProblem) Finding {
 		fix := "if the object store is responding, wait for the leader to download the records; otherwise run " +
 			"`kctl store check` to find the cause"
-		if l.Cause.Is(private.CauseStoreUnclaimed, l.Reason) {
+		if l.Cause.Is(kctlmsg.CauseStoreUnclaimed, l.Reason) {
 			fix = claimStoreAdvice
 		}
 		fix += ". Alternatively, to abandon the records in the object store and make the partition available, " +
@@ -147,7 +147,7 @@ func leadersBehindArchive(s *Snapshot) []Finding {
 
 // trimAdvice says how to get rid of the records that retention would have deleted. DeleteRecords is
 // refused on internal and compacted topics.
-func trimAdvice(t Topic, l private.LogProblem) string {
+func trimAdvice(t Topic, l kctlmsg.LogProblem) string {
 	switch {
 	case t.Internal:
 		return "these records cannot be deleted manually, because the topic is internal; only compaction removes them"
@@ -159,7 +159,7 @@ func trimAdvice(t Topic, l private.LogProblem) string {
 }
 
 func cleanupBlocked(s *Snapshot) []Finding {
-	out := s.logsOfKind(private.LogCleanupBlocked, func(broker int32, l private.LogProblem) Finding {
+	out := s.logsOfKind(kctlmsg.LogCleanupBlocked, func(broker int32, l kctlmsg.LogProblem) Finding {
 		f := Finding{
 			Severity: Warning,
 			Evidence: fmt.Sprintf("%s of records starting at offset %d cannot be deleted or compacted: %s",
@@ -258,7 +258,7 @@ func outsideVolume(s *Snapshot) (out []Finding) {
 }
 
 func settingsOutdated(s *Snapshot) (out []Finding) {
-	seen := map[private.LegacySetting]bool{} // every broker repeats those of topics and of the cluster
+	seen := map[kctlmsg.LegacySetting]bool{} // every broker repeats those of topics and of the cluster
 	for _, a := range s.Logs {
 		for _, v := range a.Settings {
 			if seen[v] {
@@ -266,7 +266,7 @@ func settingsOutdated(s *Snapshot) (out []Finding) {
 			}
 			seen[v] = true
 			f := Finding{Severity: Warning, Subject: v.Resource + " " + v.Name, Evidence: v.Reason, Fix: v.Fix, Setting: true}
-			if v.Name == private.HiddenName {
+			if v.Name == kctlmsg.HiddenName {
 				f.Subject = v.Resource
 			}
 			kind, name, _ := strings.Cut(v.Resource, " ")

@@ -142,7 +142,7 @@ const targetMark = "\x00"
 
 // sharedCommand matches the commands, as humanize.Command writes them, that have a form for many topics.
 // Those that give up records are left out on purpose: a person decides that for each topic.
-var sharedCommand = pattern.New(`kctl\s(?:config set topic (?:-- )?([\w.-]+) ([\w.]+=[\w-]+)` +
+var sharedCommand = lazyregexp.New(`kctl\s(?:config set topic (?:-- )?([\w.-]+) ([\w.]+=[\w-]+)` +
 	`|partition reassign (?:([\w.:,-]+) (-r \d+ --yes)|(-r \d+ --yes) -- ([\w.:,-]+)))`)
 
 // sharedFix splits a fix into the topic or partitions that it changes, and a text that serves for

@@ -22,7 +22,7 @@ func broadACLsCheck() Check {
 	}
 }
 
-func mirrorBroadACLs(_ *Snapshot, m private.Mirror) []Finding {
+func mirrorBroadACLs(_ *Snapshot, m kctlmsg.Mirror) []Finding {
 	if len(m.BroadACLs) == 0 {
 		return nil
 	}
@@ -49,7 +49,7 @@ var resourceFlags = map[string]string{
 }
 
 // deleteACLCommand returns the command that deletes exactly one ACL, in backquotes.
-func deleteACLCommand(b private.MirrorACL) string {
+func deleteACLCommand(b kctlmsg.MirrorACL) string {
 	resource := resourceFlags[b.Type] + " " + humanize.ShellQuote(b.Name)
 	switch {
 	case b.Type == acl.Cluster.String():

@@ -22,7 +22,7 @@ const mirrorLagLimit = 5 * time.Minute
 
 // MirrorChecks lists the checks of mirrors.
 func MirrorChecks() []Check {
-	check := func(id, doc string, rule func(*Snapshot, private.Mirror) []Finding) Check {
+	check := func(id, doc string, rule func(*Snapshot, kctlmsg.Mirror) []Finding) Check {
 		return Check{ID: id, Doc: doc, Needs: PartMirrors, run: eachMirror(rule)}
 	}
 	stalled := check("mirror-stalled", "mirror partitions that cannot fetch from the source cluster", mirrorStalled)
@@ -54,7 +54,7 @@ func MirrorChecks() []Check {
 	}
 }
 
-func eachMirror(rule func(*Snapshot, private.Mirror) []Finding) func(*Snapshot) []Finding {
+func eachMirror(rule func(*Snapshot, kctlmsg.Mirror) []Finding) func(*Snapshot) []Finding {
 	return func(s *Snapshot) (out []Finding) {
 		for _, m := range s.MirrorStatus {
 			for _, f := range rule(s, m) {
@@ -71,8 +71,8 @@ func eachMirror(rule func(*Snapshot, private.Mirror) []Finding) func(*Snapshot) 
 
 // eachTopic applies a rule to each topic of a mirror. The rule returns the zero Finding for a
 // healthy topic.
-func eachTopic(rule func(private.Mirror, private.MirrorTopic) Finding) func(*Snapshot, private.Mirror) []Finding {
-	return func(_ *Snapshot, m private.Mirror) (out []Finding) {
+func eachTopic(rule func(kctlmsg.Mirror, kctlmsg.MirrorTopic) Finding) func(*Snapshot, kctlmsg.Mirror) []Finding {
+	return func(_ *Snapshot, m kctlmsg.Mirror) (out []Finding) {
 		for _, t := range m.Topics {
 			if f := rule(m, t); f.Severity != "" {
 				f.Topic = t.Name
@@ -85,9 +85,9 @@ func eachTopic(rule func(private.Mirror, private.MirrorTopic) Finding) func(*Sna
 
 // partitionsWithError returns the partitions that have an error, and one of the errors. The
 // parameter failed chooses between the partitions that have failed and those that have not.
-func partitionsWithError(t private.MirrorTopic, failed bool) (ids []int32, first string) {
+func partitionsWithError(t kctlmsg.MirrorTopic, failed bool) (ids []int32, first string) {
 	for _, p := range t.Partitions {
-		if p.Error != "" && (p.State == private.StateFailed) == failed {
+		if p.Error != "" && (p.State == kctlmsg.StateFailed) == failed {
 			ids = append(ids, p.Partition)
 			if first == "" {
 				first = p.Error
@@ -97,9 +97,9 @@ func partitionsWithError(t private.MirrorTopic, failed bool) (ids []int32, first
 	return ids, first
 }
 
-func mirrorFailed(m private.Mirror, t private.MirrorTopic) Finding {
+func mirrorFailed(m kctlmsg.Mirror, t kctlmsg.MirrorTopic) Finding {
 	ids, why := partitionsWithError(t, true)
-	if len(ids) == 0 && t.State != private.StateFailed { // a hidden topic has only its state
+	if len(ids) == 0 && t.State != kctlmsg.StateFailed { // a hidden topic has only its state
 		return Finding{}
 	}
 	return Finding{
@@ -115,15 +115,15 @@ func mirrorFailed(m private.Mirror, t private.MirrorTopic) Finding {
 	}
 }
 
-func failoverCommand(m private.Mirror, topic string) string {
+func failoverCommand(m kctlmsg.Mirror, topic string) string {
 	return humanize.Command("`kctl mirror failover %s --topics %s --yes`", m.Name, onlyTopic(topic))
 }
 
-func mirrorStatusCommand(m private.Mirror) string {
+func mirrorStatusCommand(m kctlmsg.Mirror) string {
 	return humanize.Command("`kctl mirror status %s`", m.Name)
 }
 
-func mirrorLateWrites(_ *Snapshot, m private.Mirror) (out []Finding) {
+func mirrorLateWrites(_ *Snapshot, m kctlmsg.Mirror) (out []Finding) {
 	add := func(topic, evidence string) {
 		out = append(out, Finding{
 			Severity: Critical, Topic: topic, Evidence: evidence,
@@ -153,7 +153,7 @@ func mirrorLateWrites(_ *Snapshot, m private.Mirror) (out []Finding) {
 	return out
 }
 
-func mirrorSourceDown(_ *Snapshot, m private.Mirror) []Finding {
+func mirrorSourceDown(_ *Snapshot, m kctlmsg.Mirror) []Finding {
 	if m.SourceError == "" || !m.IsMirroring() {
 		return nil
 	}
@@ -171,7 +171,7 @@ func mirrorSourceDown(_ *Snapshot, m private.Mirror) []Finding {
 
 // mirrorStalled reports copying that makes no progress. It ignores a source that is down, which has
 // its own check, and a change of leader, which ends by itself.
-func mirrorStalled(s *Snapshot, m private.Mirror) (out []Finding) {
+func mirrorStalled(s *Snapshot, m kctlmsg.Mirror) (out []Finding) {
 	if m.SourceError != "" {
 		return nil
 	}
@@ -195,19 +195,19 @@ func mirrorStalled(s *Snapshot, m private.Mirror) (out []Finding) {
 	return out
 }
 
-func stallReason(t private.MirrorTopic) string {
+func stallReason(t kctlmsg.MirrorTopic) string {
 	switch ids, why := partitionsWithError(t, false); {
-	case t.Ended() || t.State == private.StatePaused:
+	case t.Ended() || t.State == kctlmsg.StatePaused:
 	case len(ids) > 0:
 		return fmt.Sprintf("mirroring is stalled for %s: %s", partitionList(ids), why)
-	case t.LagRecords < 0 && t.State != private.StateFailed:
+	case t.LagRecords < 0 && t.State != kctlmsg.StateFailed:
 		return "the mirror's lag is unknown, because a partition leader or the source cluster did not respond"
 	}
 	return ""
 }
 
-func mirrorBehind(_ *Snapshot, m private.Mirror) []Finding {
-	var worst private.MirrorTopic // the mirror's own lag is unknown if that of one topic is
+func mirrorBehind(_ *Snapshot, m kctlmsg.Mirror) []Finding {
+	var worst kctlmsg.MirrorTopic // the mirror's own lag is unknown if that of one topic is
 	for _, t := range m.Topics {
 		if t.LagMs > worst.LagMs {
 			worst = t
@@ -231,13 +231,13 @@ func mirrorBehind(_ *Snapshot, m private.Mirror) []Finding {
 
 // mirrorPaused has a finding of its own for each topic that a resume would leave paused, or in
 // which it would delete records.
-func mirrorPaused(_ *Snapshot, m private.Mirror) (out []Finding) {
+func mirrorPaused(_ *Snapshot, m kctlmsg.Mirror) (out []Finding) {
 	plain, trimmed := 0, "" // whether retention has made a trim is unknown during a pause
 	for _, t := range m.Topics {
 		p, deletes := pendingSetting(t)
 		f := Finding{Severity: Warning, Topic: t.Name}
 		switch {
-		case t.State != private.StatePaused || t.Unselected && t.Deleted:
+		case t.State != kctlmsg.StatePaused || t.Unselected && t.Deleted:
 			continue
 		case t.Unselected:
 			f.Evidence = "mirroring is paused because the topic no longer matches the mirror's filters; the mirror " +
@@ -259,7 +259,7 @@ func mirrorPaused(_ *Snapshot, m private.Mirror) (out []Finding) {
 		}
 		out = append(out, f)
 	}
-	if plain == 0 && m.State != private.StatePaused {
+	if plain == 0 && m.State != kctlmsg.StatePaused {
 		return out
 	}
 	fix := humanize.Command("kctl mirror resume %s", m.Name)
@@ -283,7 +283,7 @@ func mirrorPaused(_ *Snapshot, m private.Mirror) (out []Finding) {
 	})
 }
 
-func mirrorMissed(m private.Mirror, t private.MirrorTopic) Finding {
+func mirrorMissed(m kctlmsg.Mirror, t kctlmsg.MirrorTopic) Finding {
 	switch {
 	case t.Ended() || t.Missed() == 0 && t.UncheckedPartitions == 0:
 		return Finding{}
@@ -307,24 +307,24 @@ func mirrorMissed(m private.Mirror, t private.MirrorTopic) Finding {
 }
 
 // pendingSetting returns a topic's pending change of a setting.
-func pendingSetting(t private.MirrorTopic) (private.MirrorPendingDeletion, bool) {
-	i := slices.IndexFunc(t.Pending, func(p private.MirrorPendingDeletion) bool { return p.Setting != "" })
+func pendingSetting(t kctlmsg.MirrorTopic) (kctlmsg.MirrorPendingDeletion, bool) {
+	i := slices.IndexFunc(t.Pending, func(p kctlmsg.MirrorPendingDeletion) bool { return p.Setting != "" })
 	if i < 0 {
-		return private.MirrorPendingDeletion{}, false
+		return kctlmsg.MirrorPendingDeletion{}, false
 	}
 	return t.Pending[i], true
 }
 
 // mirrorDeletionPending reports a pending change that will delete records. No change is applied to
 // a paused topic, so mirrorPaused reports those.
-func mirrorDeletionPending(m private.Mirror, t private.MirrorTopic) Finding {
+func mirrorDeletionPending(m kctlmsg.Mirror, t kctlmsg.MirrorTopic) Finding {
 	p, pending := pendingSetting(t)
 	pause := humanize.Command("`kctl mirror pause %s --topics %s`", m.Name, onlyTopic(t.Name))
 	switch trims := mirror.PendingTrims(t); {
-	case t.State == private.StatePaused || !pending && len(trims) == 0:
+	case t.State == kctlmsg.StatePaused || !pending && len(trims) == 0:
 		return Finding{}
 	case len(trims) > 0:
-		due := slices.MinFunc(trims, func(a, b private.MirrorPendingDeletion) int { return cmp.Compare(a.DueAtMs, b.DueAtMs) })
+		due := slices.MinFunc(trims, func(a, b kctlmsg.MirrorPendingDeletion) int { return cmp.Compare(a.DueAtMs, b.DueAtMs) })
 		if pending {
 			due.DueAtMs = min(due.DueAtMs, p.DueAtMs)
 		}
@@ -344,7 +344,7 @@ func mirrorDeletionPending(m private.Mirror, t private.MirrorTopic) Finding {
 	}
 }
 
-func trimText(trims []private.MirrorPendingDeletion) string {
+func trimText(trims []kctlmsg.MirrorPendingDeletion) string {
 	var ids []int32
 	var records int64
 	for _, p := range trims {
@@ -354,18 +354,18 @@ func trimText(trims []private.MirrorPendingDeletion) string {
 		humanize.Count(records, "record"), partitionList(ids))
 }
 
-func mirrorPermissionsMissing(_ *Snapshot, m private.Mirror) (out []Finding) {
+func mirrorPermissionsMissing(_ *Snapshot, m kctlmsg.Mirror) (out []Finding) {
 	if len(m.MissingPermissions) == 0 || !m.IsMirroring() {
 		return nil
 	}
 	return []Finding{findingFromNotes(m, m.MissingPermissions, Warning)}
 }
 
-func mirrorIncomplete(_ *Snapshot, m private.Mirror) (out []Finding) {
+func mirrorIncomplete(_ *Snapshot, m kctlmsg.Mirror) (out []Finding) {
 	if !m.IsMirroring() {
 		return nil
 	}
-	if notes := append(m.SkippedOfKind(private.NoteWarning), m.SkippedOfKind("")...); len(notes) > 0 {
+	if notes := append(m.SkippedOfKind(kctlmsg.NoteWarning), m.SkippedOfKind("")...); len(notes) > 0 {
 		out = append(out, findingFromNotes(m, notes, Info))
 	}
 	if n := len(m.UsersToCreate); n > 0 {
@@ -378,7 +378,7 @@ func mirrorIncomplete(_ *Snapshot, m private.Mirror) (out []Finding) {
 	return out
 }
 
-func findingFromNotes(m private.Mirror, notes []private.MirrorNote, severity Severity) Finding {
+func findingFromNotes(m kctlmsg.Mirror, notes []kctlmsg.MirrorNote, severity Severity) Finding {
 	var names []Resource
 	if group := notes[0].Group; group != "" {
 		names = []Resource{{Type: acl.Group, Name: group}}

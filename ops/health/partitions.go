@@ -158,7 +158,7 @@ func (s *Snapshot) adviceIfBrokersLost(t Topic, removal decommissionFacts) strin
 
 // isRemoved reports whether a replica's broker is not registered, as after `remove --force`.
 func (s *Snapshot) isRemoved(id int32) bool {
-	return len(s.Nodes) > 0 && !slices.ContainsFunc(s.Brokers, func(b private.Broker) bool { return b.ID == id })
+	return len(s.Nodes) > 0 && !slices.ContainsFunc(s.Brokers, func(b kctlmsg.Broker) bool { return b.ID == id })
 }
 
 // decommissionFacts has what the advice to remove a broker depends on. Finding that out visits every

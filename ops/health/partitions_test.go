@@ -9,7 +9,7 @@ import (
 
 func TestPartitionCountsAreReportedAndMarkedStaleWithoutController(t *testing.T) {
 	s := healthySnapshot()
-	s.Topics, s.Partitions = nil, private.PartitionCounts{Total: 30, Leaderless: 1, UnderReplicated: 25}
+	s.Topics, s.Partitions = nil, kctlmsg.PartitionCounts{Total: 30, Leaderless: 1, UnderReplicated: 25}
 	expectText := func(id, want string) {
 		t.Helper()
 		if got := findingTexts(s, id); len(got) != 1 || !strings.Contains(got[0], want) {
@@ -40,7 +40,7 @@ func TestLeaderlessPartitionsDoNotHideUnderMinISR(t *testing.T) {
 	} {
 		s := healthySnapshot()
 		s.Topics[0].Partitions = c.listed
-		s.Partitions = private.PartitionCounts{Total: 30, Leaderless: c.leaderless, UnderMinISR: c.counts}
+		s.Partitions = kctlmsg.PartitionCounts{Total: 30, Leaderless: c.leaderless, UnderMinISR: c.counts}
 		got := strings.Join(findingTexts(s, "under-min-isr"), "\n")
 		if !strings.Contains(got, c.want) || c.want == "" && got != "" {
 			t.Errorf("%+v: %q", c, got)

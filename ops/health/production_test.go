@@ -14,8 +14,8 @@ func ready() *Snapshot {
 	s := healthySnapshot()
 	inRacks("a", "b", "c")(s)
 	s.Archive = ArchiveReports{{
-		Broker: 1, Store: "s3://b", BackupDefault: true, Topics: []private.ArchivedTopic{{Name: "t", Backup: true}},
-		Backups: &private.BackupStatus{Enabled: true, IntervalMs: 1000},
+		Broker: 1, Store: "s3://b", BackupDefault: true, Topics: []kctlmsg.ArchivedTopic{{Name: "t", Backup: true}},
+		Backups: &kctlmsg.BackupStatus{Enabled: true, IntervalMs: 1000},
 	}}
 	return s
 }
@@ -23,11 +23,11 @@ func ready() *Snapshot {
 // inRacks gives the cluster a broker for each rack. Only the first three vote.
 func inRacks(racks ...string) fault {
 	return func(s *Snapshot) {
-		s.Brokers, s.Nodes = nil, map[int32]private.Node{}
+		s.Brokers, s.Nodes = nil, map[int32]kctlmsg.Node{}
 		for i, rack := range racks {
 			id := int32(i + 1)
-			s.Brokers = append(s.Brokers, private.Broker{ID: id, State: "alive", Rack: rack})
-			s.Nodes[id] = private.Node{ID: id, Archive: true, HasMemoryLimit: new(true)}
+			s.Brokers = append(s.Brokers, kctlmsg.Broker{ID: id, State: "alive", Rack: rack})
+			s.Nodes[id] = kctlmsg.Node{ID: id, Archive: true, HasMemoryLimit: new(true)}
 		}
 	}
 }
@@ -43,16 +43,16 @@ func TestProductionChecks(t *testing.T) {
 		"no racks":         {inRacks("a", "", ""), []string{"rack-missing brokers 2 and 3"}},
 		"a new difference": {differing(0), []string{"settings-changing default log.retention.ms=-1"}},
 		"no memory limit": {
-			onBroker2(func(n *private.Node) { n.HasMemoryLimit = new(false) }), []string{"no-memory-limit broker 2"},
+			onBroker2(func(n *kctlmsg.Node) { n.HasMemoryLimit = new(false) }), []string{"no-memory-limit broker 2"},
 		},
 		"no webhook": {
-			onBroker2(func(n *private.Node) { n.Notify = &private.NotifyConfig{Heartbeat: true} }),
+			onBroker2(func(n *kctlmsg.Node) { n.Notify = &kctlmsg.NotifyConfig{Heartbeat: true} }),
 			[]string{"no-notifications karst.notify.url"},
 		},
 		"neither a webhook nor metrics": {
 			func(s *Snapshot) {
 				for id, n := range s.Nodes {
-					n.Notify = &private.NotifyConfig{NoMetrics: true}
+					n.Notify = &kctlmsg.NotifyConfig{NoMetrics: true}
 					s.Nodes[id] = n
 				}
 			},

@@ -13,12 +13,12 @@ import (
 func zones(racks string) fault {
 	return func(s *Snapshot) {
 		node := s.Nodes[1]
-		s.Brokers, s.Servers, s.Nodes = nil, nil, map[int32]private.Node{}
+		s.Brokers, s.Servers, s.Nodes = nil, nil, map[int32]kctlmsg.Node{}
 		for i, letter := range racks {
 			node.ID = int32(i + 1)
 			rack := strings.Trim(string(unicode.ToLower(letter)), "x")
-			s.Brokers = append(s.Brokers, private.Broker{ID: node.ID, State: "alive", Rack: rack})
-			s.Servers = append(s.Servers, private.RaftServer{Broker: node.ID, Voter: unicode.IsUpper(letter)})
+			s.Brokers = append(s.Brokers, kctlmsg.Broker{ID: node.ID, State: "alive", Rack: rack})
+			s.Servers = append(s.Servers, kctlmsg.RaftServer{Broker: node.ID, Voter: unicode.IsUpper(letter)})
 			s.Nodes[node.ID] = node
 		}
 	}
@@ -33,7 +33,7 @@ func TestReplicationAndRackRisksAfterAddingBrokers(t *testing.T) {
 	fenced3 := func(s *Snapshot) { s.Brokers[2].State = "fenced" }
 	impaired3 := func(s *Snapshot) {
 		n := s.Nodes[s.Controller]
-		n.Impairments = &private.Impairments{Brokers: []private.ImpairedBroker{{ID: 3, Cause: "slow-disk"}}}
+		n.Impairments = &kctlmsg.Impairments{Brokers: []kctlmsg.ImpairedBroker{{ID: 3, Cause: "slow-disk"}}}
 		s.Nodes[s.Controller] = n
 	}
 	checks := slices.DeleteFunc(Checks(), func(c Check) bool {

@@ -17,7 +17,7 @@ type recoverySource struct {
 
 // recoverySources lists the copies of a partition's offsets from one offset up to another. The end is
 // unknown unless it is above from.
-func (s *Snapshot) recoverySources(topic string, c private.OtherCopies, from, to int64) (all []recoverySource) {
+func (s *Snapshot) recoverySources(topic string, c kctlmsg.OtherCopies, from, to int64) (all []recoverySource) {
 	source := "the source cluster of mirror " + c.Mirror
 	switch {
 	case c.Mirror == "":
@@ -48,7 +48,7 @@ func (s *Snapshot) recoverySources(topic string, c private.OtherCopies, from, to
 	return all
 }
 
-func archiveRecoverySource(topic string, c private.OtherCopies) recoverySource {
+func archiveRecoverySource(topic string, c kctlmsg.OtherCopies) recoverySource {
 	offsets := fmt.Sprintf(" has offsets %d to %d", c.ArchivedFrom, c.ArchivedTo-1)
 	if !c.Backup {
 		return recoverySource{

@@ -9,18 +9,18 @@ import (
 
 func TestFindingsInUnauthorizedTopicsReferToAnAuthorizedUser(t *testing.T) {
 	s := healthySnapshot()
-	report := private.DescribeLogsResponse{Broker: 2, Settings: []private.LegacySetting{{
-		Resource: "a setting", Name: private.HiddenName, Reason: "concerns settings that you are not authorized to describe", Fix: "ask a user",
+	report := kctlmsg.DescribeLogsResponse{Broker: 2, Settings: []kctlmsg.LegacySetting{{
+		Resource: "a setting", Name: kctlmsg.HiddenName, Reason: "concerns settings that you are not authorized to describe", Fix: "ask a user",
 	}}}
 	for _, kind := range []string{
-		private.LogCorrupt, private.LogOpenFailed, private.LogDiffers, private.LogAheadOfLeader, private.LogCleanupBlocked,
+		kctlmsg.LogCorrupt, kctlmsg.LogOpenFailed, kctlmsg.LogDiffers, kctlmsg.LogAheadOfLeader, kctlmsg.LogCleanupBlocked,
 	} {
-		report.Logs = append(report.Logs, private.LogProblem{Topic: private.HiddenName, Kind: kind})
+		report.Logs = append(report.Logs, kctlmsg.LogProblem{Topic: kctlmsg.HiddenName, Kind: kind})
 	}
-	s.Logs, s.Hanging = []private.DescribeLogsResponse{report}, []private.OpenTxn{{Topic: private.HiddenName}}
+	s.Logs, s.Hanging = []kctlmsg.DescribeLogsResponse{report}, []kctlmsg.OpenTxn{{Topic: kctlmsg.HiddenName}}
 	hidden := 0
 	for _, f := range RunChecks(s, Checks()) {
-		if strings.Contains(f.Subject+f.Evidence+f.Fix+f.Topic, private.HiddenName) {
+		if strings.Contains(f.Subject+f.Evidence+f.Fix+f.Topic, kctlmsg.HiddenName) {
 			t.Errorf("shows the placeholder: %+v", f)
 		}
 		if strings.Contains(f.Evidence, "you are not authorized to describe") && strings.HasPrefix(f.Fix, "ask a user") {

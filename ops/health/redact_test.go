@@ -11,16 +11,16 @@ import (
 )
 
 func TestRedactHidesUnauthorizedResources(t *testing.T) {
-	failure := func(names *private.FailureResources) Finding {
-		return healthySnapshot().failureFinding(1, private.FailingTask{Reason: "secret", Names: names})
+	failure := func(names *kctlmsg.FailureResources) Finding {
+		return healthySnapshot().failureFinding(1, kctlmsg.FailingTask{Reason: "secret", Names: names})
 	}
-	ofGroup := func(topic private.TopicProgress) Finding {
+	ofGroup := func(topic kctlmsg.TopicProgress) Finding {
 		found := []Finding{{ID: "group-trouble", Group: "g", Evidence: "secret"}}
-		s := Snapshot{Groups: []private.GroupProgress{{Group: "g", Topics: []private.TopicProgress{topic}}}}
+		s := Snapshot{Groups: []kctlmsg.GroupProgress{{Group: "g", Topics: []kctlmsg.TopicProgress{topic}}}}
 		s.addNamesOfGroups(found)
 		return found[0]
 	}
-	var held private.TopicProgress
+	var held kctlmsg.TopicProgress
 	held.Held.Txn = "secret"
 	for i, c := range []struct {
 		f     Finding
@@ -39,11 +39,11 @@ func TestRedactHidesUnauthorizedResources(t *testing.T) {
 		{Finding{ID: "group-trouble", Group: "secret"}, acl.Describe, acl.Group, false},
 		{Finding{ID: "of-a-later-release", Group: "secret"}, acl.Describe, acl.Group, true},
 		{ofGroup(held), acl.Describe, acl.TransactionalID, true},
-		{ofGroup(private.TopicProgress{Topic: "secret"}), acl.Describe, acl.Topic, true},
-		{findingFromNotes(private.Mirror{}, []private.MirrorNote{{Group: "secret"}}, Info), acl.Describe, acl.Group, true},
-		{failure(&private.FailureResources{Topics: []string{"secret"}}), acl.Describe, acl.Topic, true},
-		{failure(&private.FailureResources{Group: "secret"}), acl.Describe, acl.Group, true},
-		{failure(&private.FailureResources{Settings: true}), acl.DescribeConfigs, acl.Cluster, true},
+		{ofGroup(kctlmsg.TopicProgress{Topic: "secret"}), acl.Describe, acl.Topic, true},
+		{findingFromNotes(kctlmsg.Mirror{}, []kctlmsg.MirrorNote{{Group: "secret"}}, Info), acl.Describe, acl.Group, true},
+		{failure(&kctlmsg.FailureResources{Topics: []string{"secret"}}), acl.Describe, acl.Topic, true},
+		{failure(&kctlmsg.FailureResources{Group: "secret"}), acl.Describe, acl.Group, true},
+		{failure(&kctlmsg.FailureResources{Settings: true}), acl.DescribeConfigs, acl.Cluster, true},
 		{failure(nil), acl.Describe, acl.Group, true},
 	} {
 		c.f.Subject, c.f.Evidence, c.f.Fix = "secret", "secret", "secret"

@@ -19,7 +19,7 @@ func describesAllButSecrets(op acl.Operation, _ acl.ResourceType, name string) a
 }
 
 func TestWithoutUsersHidesTheClientsOfNewFindings(t *testing.T) {
-	for _, r := range []private.ErrorStreak{
+	for _, r := range []kctlmsg.ErrorStreak{
 		{Request: "Produce", Error: "KAFKA_STORAGE_ERROR", Topic: "t", ByCluster: true, Current: true},
 		{Request: "Produce", Error: "TOPIC_AUTHORIZATION_FAILED", Topic: "t", AgoMs: 4000},
 		{Request: "JoinGroup", Error: "GROUP_AUTHORIZATION_FAILED", Group: "g", Current: true},
@@ -29,7 +29,7 @@ func TestWithoutUsersHidesTheClientsOfNewFindings(t *testing.T) {
 		r.Reason = "the secret reason (a secret detail)"
 		s := healthySnapshot()
 		withClientErrors(r)(s)
-		onBroker2(func(n *private.Node) { n.Accepted = []string{} })(s)
+		onBroker2(func(n *kctlmsg.Node) { n.Accepted = []string{} })(s)
 		found := s.clientErrorFindings(findingForStreak(r).ID)
 		if len(found) != 1 {
 			t.Fatalf("%s: got findings %+v", r.Error, found)
@@ -75,18 +75,18 @@ func TestWithoutUsersHidesTheClientsOfStoredFindings(t *testing.T) {
 
 // The texts are those that release bd831148 stored. Do not reword them.
 func TestRedactEventsHidesDetailsOfStoredChanges(t *testing.T) {
-	names := []private.EventResource{{Type: int8(acl.Topic), Name: "secret"}}
+	names := []kctlmsg.EventResource{{Type: int8(acl.Topic), Name: "secret"}}
 	for _, c := range []struct {
 		kept, details string
-		private.Event
+		kctlmsg.Event
 	}{
-		{"mirror m got new settings", "topics.include=secret", private.Event{Mirror: "m", Setting: true}},
-		{"mirror m was created", "bootstrap.servers=secret:9092", private.Event{Mirror: "m", Setting: true}},
-		{"mirror m was failed over", "t, secret", private.Event{Mirror: "m", Names: names}},
-		{"topic t was created", "retention.ms=secret", private.Event{Topic: "t", Setting: true}},
+		{"mirror m got new settings", "topics.include=secret", kctlmsg.Event{Mirror: "m", Setting: true}},
+		{"mirror m was created", "bootstrap.servers=secret:9092", kctlmsg.Event{Mirror: "m", Setting: true}},
+		{"mirror m was failed over", "t, secret", kctlmsg.Event{Mirror: "m", Names: names}},
+		{"topic t was created", "retention.ms=secret", kctlmsg.Event{Topic: "t", Setting: true}},
 	} {
-		c.Kind, c.Text = private.EventChange, c.kept+": "+c.details
-		got := RedactEvents([]private.Event{c.Event}, describesAllButSecrets)
+		c.Kind, c.Text = kctlmsg.EventChange, c.kept+": "+c.details
+		got := RedactEvents([]kctlmsg.Event{c.Event}, describesAllButSecrets)
 		if len(got) != 1 || got[0].Text != c.kept || strings.Contains(fmt.Sprint(got), "secret") {
 			t.Errorf("%s: got %+v", c.Text, got)
 		}
@@ -94,35 +94,35 @@ func TestRedactEventsHidesDetailsOfStoredChanges(t *testing.T) {
 }
 
 func TestRedactHidesTopicsAndTxnIDsInGroupFindings(t *testing.T) {
-	heldBy := func(txn string) private.GroupProgress {
+	heldBy := func(txn string) kctlmsg.GroupProgress {
 		return progressOf(with(lagging(0, 0), func(t *topic) {
-			t.Held = private.WaitingPartition{Partitions: 1, SinceMs: ago(time.Hour), Txn: txn}
+			t.Held = kctlmsg.WaitingPartition{Partitions: 1, SinceMs: ago(time.Hour), Txn: txn}
 			t.Throttled = 1 // so that there is a finding even without a stall
 		}))
 	}
 	discarding := progressOf(topic{}, topic{})
 	discarding.Topics[0].Topic = "secret"
 	for i := range discarding.Topics {
-		discarding.Topics[i].Queue.Dropped = map[int32]private.DiscardStreak{0: {Records: 1}}
+		discarding.Topics[i].Queue.Dropped = map[int32]kctlmsg.DiscardStreak{0: {Records: 1}}
 	}
-	groups := []private.GroupProgress{heldBy("secret"), heldBy("a \"secret\"\n" + strings.Repeat("x", 200)), discarding}
-	for _, fault := range []private.DeadLetterFault{
-		private.DLQInvalidName, private.DLQMissingPrefix, private.DLQNotFound, private.DLQDisabled,
-		private.DLQLoop, private.DLQCompacted, private.DLQMaxBytesTooSmall,
+	groups := []kctlmsg.GroupProgress{heldBy("secret"), heldBy("a \"secret\"\n" + strings.Repeat("x", 200)), discarding}
+	for _, fault := range []kctlmsg.DeadLetterFault{
+		kctlmsg.DLQInvalidName, kctlmsg.DLQMissingPrefix, kctlmsg.DLQNotFound, kctlmsg.DLQDisabled,
+		kctlmsg.DLQLoop, kctlmsg.DLQCompacted, kctlmsg.DLQMaxBytesTooSmall,
 	} {
 		p := progressOf(topic{})
-		p.Letters = private.DeadLetterTopic{Name: "secret", Fault: fault}
+		p.Letters = kctlmsg.DeadLetterTopic{Name: "secret", Fault: fault}
 		groups = append(groups, p)
 	}
 	for i, p := range groups {
 		s := healthySnapshot()
-		s.Groups = []private.GroupProgress{p}
+		s.Groups = []kctlmsg.GroupProgress{p}
 		found := RunChecks(s, Checks())
 		if !slices.ContainsFunc(found, func(f Finding) bool { return strings.Contains(f.Evidence+f.Fix, "secret") }) {
 			t.Errorf("case %d: no finding has the name: %+v", i, found)
 		}
 		for _, f := range found {
-			events := RedactEvents([]private.Event{f.ToEvent(private.Event{Kind: private.EventFindingBegan})}, describesAllButSecrets)
+			events := RedactEvents([]kctlmsg.Event{f.ToEvent(kctlmsg.Event{Kind: kctlmsg.EventFindingBegan})}, describesAllButSecrets)
 			if got, _ := Redact(f, describesAllButSecrets); strings.Contains(fmt.Sprint(got, events), "secret") {
 				t.Errorf("case %d: got %+v and %+v", i, got, events)
 			}

@@ -126,8 +126,8 @@ func (r Result) WithoutRecovered(later Cluster) []Finding {
 }
 
 var (
-	brokerInSubject = pattern.New(`^(?:\S+ on )?broker (\d+)\b`)
-	countInSubject  = pattern.New(` \(\d+ of \d+ partitions\)$`)
+	brokerInSubject = lazyregexp.New(`^(?:\S+ on )?broker (\d+)\b`)
+	countInSubject  = lazyregexp.New(` \(\d+ of \d+ partitions\)$`)
 )
 
 // Broker returns the broker that the finding's subject is, or lies on.

@@ -130,7 +130,7 @@ func TestFindingsAboutRecoveredBrokerAreDropped(t *testing.T) {
 		{ID: dirFullID, Subject: "broker 2"},
 	}}
 	later := Cluster{
-		Brokers: []private.Broker{{ID: 2, State: "alive"}, {ID: 3, State: "fenced"}}, Nodes: map[int32]private.Node{2: {}},
+		Brokers: []kctlmsg.Broker{{ID: 2, State: "alive"}, {ID: 3, State: "fenced"}}, Nodes: map[int32]kctlmsg.Node{2: {}},
 	}
 	if got := r.WithoutRecovered(later); len(got) != 2 || got[0].Subject != "broker 3" || got[1].ID != dirFullID {
 		t.Errorf("%+v", got)

@@ -16,7 +16,7 @@ import (
 // finding, which is about the broker or the link, and CountRootCauses does not count them.
 
 // networkCauseID stands among the ids of brokers for the links that no impaired broker explains.
-const networkCauseID = private.NeitherBroker
+const networkCauseID = kctlmsg.NeitherBroker
 
 // certificateCauseID stands among them for the links whose TLS handshakes are refused.
 const certificateCauseID = networkCauseID - 1
@@ -28,7 +28,7 @@ const brokerDownID, noControllerID = "broker-down", "no-controller"
 func (c Cluster) quorumLossCauses() (ids []int32) {
 	voters := c.Voters()
 	for _, m := range c.Members() {
-		votes := slices.ContainsFunc(voters, func(v private.RaftServer) bool { return v.Broker == m.ID })
+		votes := slices.ContainsFunc(voters, func(v kctlmsg.RaftServer) bool { return v.Broker == m.ID })
 		if !m.Responded && (votes || len(voters) == 0) {
 			ids = append(ids, m.ID)
 		}
@@ -100,7 +100,7 @@ func (c Cluster) causesForCount(n int) (ids []int32) {
 	for _, m := range c.Members() {
 		if m.Replicas > 0 && (m.Broker.State == "fenced" || c.isImpaired(m.ID)) {
 			ids, n = append(ids, m.ID), n-m.Replicas
-		} else if slices.ContainsFunc(links, func(l private.ImpairedLink) bool { return l.Involves(m.ID) }) {
+		} else if slices.ContainsFunc(links, func(l kctlmsg.ImpairedLink) bool { return l.Involves(m.ID) }) {
 			ids, n = append(ids, networkCauseID), n-m.Replicas
 		}
 	}

@@ -17,7 +17,7 @@ func large(brokers, partitions int) *Snapshot {
 	s.Live, s.Brokers, s.Topics, s.Partitions.Total = nil, nil, nil, partitions
 	for id := int32(1); id <= int32(brokers); id++ {
 		s.Live = append(s.Live, Listener{Broker: id, Host: "kafka.example"})
-		s.Brokers = append(s.Brokers, private.Broker{ID: id, State: "alive", Rack: fmt.Sprint("rack-", id%3)})
+		s.Brokers = append(s.Brokers, kctlmsg.Broker{ID: id, State: "alive", Rack: fmt.Sprint("rack-", id%3)})
 		node.ID = id
 		s.Nodes[id] = node
 	}

@@ -70,7 +70,7 @@ type weakness struct{ evidence, fix string }
 
 // securityCheck makes a check from a rule that judges one broker. Brokers mostly have the same
 // settings, so brokers with the same weakness share a finding.
-func securityCheck(id, doc string, rule func(*private.SecurityFacts) []weakness) Check {
+func securityCheck(id, doc string, rule func(*kctlmsg.SecurityFacts) []weakness) Check {
 	return Check{ID: id, Doc: doc, Needs: PartLogs, run: func(s *Snapshot) (out []Finding) {
 		var order []weakness
 		brokers := map[weakness][]string{}
@@ -107,7 +107,7 @@ func weaknessIf(holds bool, evidence, fix string) []weakness {
 }
 
 // weakListeners applies a rule to the listeners that other machines can reach.
-func weakListeners(s *private.SecurityFacts, weak func(private.PortSecurity) bool, evidence, fix string) (out []weakness) {
+func weakListeners(s *kctlmsg.SecurityFacts, weak func(kctlmsg.PortSecurity) bool, evidence, fix string) (out []weakness) {
 	for _, l := range s.Listeners {
 		subject, fix := "listener "+l.Name, fix
 		if strings.HasPrefix(l.Name, "karst.") { // a further HTTP port, by its setting
@@ -124,50 +124,50 @@ func weakListeners(s *private.SecurityFacts, weak func(private.PortSecurity) boo
 	return out
 }
 
-func hasExposedListener(s *private.SecurityFacts) bool {
-	return slices.ContainsFunc(s.Listeners, func(l private.PortSecurity) bool { return l.Exposed })
+func hasExposedListener(s *kctlmsg.SecurityFacts) bool {
+	return slices.ContainsFunc(s.Listeners, func(l kctlmsg.PortSecurity) bool { return l.Exposed })
 }
 
-func hasExposedAuthListener(s *private.SecurityFacts) bool {
-	return slices.ContainsFunc(s.Listeners, func(l private.PortSecurity) bool { return l.Exposed && l.RequiresAuth })
+func hasExposedAuthListener(s *kctlmsg.SecurityFacts) bool {
+	return slices.ContainsFunc(s.Listeners, func(l kctlmsg.PortSecurity) bool { return l.Exposed && l.RequiresAuth })
 }
 
 const seeSecurityDocs = "see docs/security.md"
 
-func listenersOpen(s *private.SecurityFacts) []weakness {
+func listenersOpen(s *kctlmsg.SecurityFacts) []weakness {
 	const fix = "use SASL_SSL, or SSL with ssl.client.auth=required; " + seeSecurityDocs
 	return append(
-		weakListeners(s, func(l private.PortSecurity) bool { return !l.RequiresAuth && !l.Encrypted },
+		weakListeners(s, func(l kctlmsg.PortSecurity) bool { return !l.RequiresAuth && !l.Encrypted },
 			"accepts remote connections without authentication and without TLS", fix),
-		weakListeners(s, func(l private.PortSecurity) bool { return !l.RequiresAuth && l.Encrypted },
+		weakListeners(s, func(l kctlmsg.PortSecurity) bool { return !l.RequiresAuth && l.Encrypted },
 			"uses TLS, but accepts remote connections without authentication", fix)...)
 }
 
-func listenersUnencrypted(s *private.SecurityFacts) []weakness {
-	return weakListeners(s, func(l private.PortSecurity) bool { return l.RequiresAuth && !l.Encrypted },
+func listenersUnencrypted(s *kctlmsg.SecurityFacts) []weakness {
+	return weakListeners(s, func(l kctlmsg.PortSecurity) bool { return l.RequiresAuth && !l.Encrypted },
 		"does not use TLS, so records can be read and modified in transit", "use SASL_SSL instead of SASL_PLAINTEXT")
 }
 
-func passwordsInClear(s *private.SecurityFacts) []weakness {
-	return weakListeners(s, func(l private.PortSecurity) bool { return l.Cleartext && !l.Encrypted },
+func passwordsInClear(s *kctlmsg.SecurityFacts) []weakness {
+	return weakListeners(s, func(l kctlmsg.PortSecurity) bool { return l.Cleartext && !l.Encrypted },
 		"offers PLAIN or OAUTHBEARER without TLS, so passwords and tokens can be read in transit",
 		"use SASL_SSL, or list only SCRAM in sasl.enabled.mechanisms. In either case, change the passwords "+
 			"afterwards, because they may have been exposed")
 }
 
-func noTrustStore(s *private.SecurityFacts) []weakness {
-	return weakListeners(s, func(l private.PortSecurity) bool { return l.AnyCA },
+func noTrustStore(s *kctlmsg.SecurityFacts) []weakness {
+	return weakListeners(s, func(l kctlmsg.PortSecurity) bool { return l.AnyCA },
 		"has no trust store, so any CA that the system trusts can issue a client certificate for any user",
 		"set ssl.truststore.location to a trust store with your clients' CA")
 }
 
-func tokensUnverified(s *private.SecurityFacts) []weakness {
-	return weakListeners(s, func(l private.PortSecurity) bool { return l.AnyToken },
+func tokensUnverified(s *kctlmsg.SecurityFacts) []weakness {
+	return weakListeners(s, func(l kctlmsg.PortSecurity) bool { return l.AnyToken },
 		"accepts OAuth tokens without verifying their signature, issuer or audience",
 		"set sasl.oauthbearer.jwks.endpoint.url, sasl.oauthbearer.expected.issuer and sasl.oauthbearer.expected.audience")
 }
 
-func noAuthorizer(s *private.SecurityFacts) []weakness {
+func noAuthorizer(s *kctlmsg.SecurityFacts) []weakness {
 	return weaknessIf(!s.Authorizer && (hasExposedAuthListener(s) || hasExposedListener(s) && s.ACLs > 0),
 		"ACLs are not enforced, so every client can perform any operation",
 		"add the existing users to super.users so that they keep their access, and "+
@@ -175,7 +175,7 @@ func noAuthorizer(s *private.SecurityFacts) []weakness {
 			seeSecurityDocs)
 }
 
-func allowEveryone(s *private.SecurityFacts) []weakness {
+func allowEveryone(s *kctlmsg.SecurityFacts) []weakness {
 	if !s.Authorizer || !hasExposedListener(s) {
 		return nil
 	}
@@ -211,26 +211,26 @@ func (c Cluster) hosts() string {
 	return cmp.Or(strings.Join(words, " "), allHosts)
 }
 
-func clusterPortPlain(s *private.SecurityFacts) []weakness {
+func clusterPortPlain(s *kctlmsg.SecurityFacts) []weakness {
 	return weaknessIf(s.Cluster.Exposed && !s.Cluster.RequiresAuth, "the cluster port is unauthenticated, so anyone who can "+
 		"reach it has access to all records and metadata",
 		"create certificates with `kctl cluster certs "+allHosts+"`, and start each broker with the "+
 			"server.properties file generated for its host; "+seeSecurityDocs)
 }
 
-func noGossipKey(s *private.SecurityFacts) []weakness {
+func noGossipKey(s *kctlmsg.SecurityFacts) []weakness {
 	return weaknessIf(s.Gossip.Exposed && !s.Gossip.RequiresAuth, "gossip is unauthenticated, so anyone who can reach the "+
 		"gossip port can disrupt the cluster",
 		"set karst.gossip.key.file; "+seeSecurityDocs)
 }
 
-func httpPlain(s *private.SecurityFacts) []weakness {
+func httpPlain(s *kctlmsg.SecurityFacts) []weakness {
 	return weaknessIf(s.HTTP.Exposed && s.HTTP.Cleartext && !s.HTTP.Encrypted,
 		"the HTTP port accepts passwords without TLS, and the same passwords are valid on the Kafka listeners",
 		"use an https:// address in karst.http.addr, or bind the HTTP port to 127.0.0.1 behind a TLS proxy")
 }
 
-func httpOpen(s *private.SecurityFacts) []weakness {
+func httpOpen(s *kctlmsg.SecurityFacts) []weakness {
 	const fix = "bind karst.http.addr to 127.0.0.1, or enable authentication; " + seeSecurityDocs
 	switch {
 	case !s.HTTP.Exposed:
@@ -244,13 +244,13 @@ func httpOpen(s *private.SecurityFacts) []weakness {
 		"create a user for the metrics scraper, then remove karst.metrics.public")
 }
 
-func noAuditLog(s *private.SecurityFacts) []weakness {
+func noAuditLog(s *kctlmsg.SecurityFacts) []weakness {
 	return weaknessIf(hasExposedAuthListener(s) && !s.Audit, "there is no audit log of authentication attempts, denied "+
 		"requests and changes",
 		"set karst.audit.log to a path or to stderr")
 }
 
-func dataReadable(s *private.SecurityFacts) (out []weakness) {
+func dataReadable(s *kctlmsg.SecurityFacts) (out []weakness) {
 	for _, dir := range s.ReadableData {
 		out = append(out, weakness{
 			"every user on the machine can read the records in " + dir, "on that machine, run " + restrictAccessAdvice(dir),
@@ -259,7 +259,7 @@ func dataReadable(s *private.SecurityFacts) (out []weakness) {
 	return out
 }
 
-func secretsReadable(s *private.SecurityFacts) (out []weakness) {
+func secretsReadable(s *kctlmsg.SecurityFacts) (out []weakness) {
 	for _, file := range s.ReadableSecrets {
 		out = append(out, weakness{
 			"every user on the machine can read the secrets in " + file,
@@ -303,7 +303,7 @@ func groupACLsIgnored(s *Snapshot) (out []Finding) {
 			}
 		}
 	}
-	out = securityCheck("", "", func(b *private.SecurityFacts) []weakness {
+	out = securityCheck("", "", func(b *kctlmsg.SecurityFacts) []weakness {
 		return weaknessIf(b.Authorizer && !b.HasGroupClaims && acls > 0, "ACLs for Group principals are not enforced, "+
 			"including Deny ACLs, because the broker does not read users' groups from OAuth tokens",
 			"set karst.sasl.oauthbearer.groups.claim.name on every broker, or delete the ACLs for Group principals")

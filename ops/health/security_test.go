@@ -7,25 +7,25 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-type security = private.SecurityFacts
+type security = kctlmsg.SecurityFacts
 
 // secured reports brokers 1 to 3 as a review would like them, but for a change to brokers 2 and 3.
 func secured(change func(*security)) fault {
 	return func(s *Snapshot) {
-		safe := private.PortSecurity{Name: "L", Exposed: true, Encrypted: true, RequiresAuth: true, Cleartext: true}
+		safe := kctlmsg.PortSecurity{Name: "L", Exposed: true, Encrypted: true, RequiresAuth: true, Cleartext: true}
 		for _, id := range all {
 			report := &security{
-				Listeners: []private.PortSecurity{safe}, HTTP: safe, Cluster: safe, Gossip: safe, Authorizer: true, Audit: true,
+				Listeners: []kctlmsg.PortSecurity{safe}, HTTP: safe, Cluster: safe, Gossip: safe, Authorizer: true, Audit: true,
 			}
 			if id > 1 {
 				change(report)
 			}
-			s.Logs = append(s.Logs, private.DescribeLogsResponse{Broker: id, Security: report})
+			s.Logs = append(s.Logs, kctlmsg.DescribeLogsResponse{Broker: id, Security: report})
 		}
 	}
 }
 
-func listener(p private.PortSecurity) fault {
+func listener(p kctlmsg.PortSecurity) fault {
 	p.Name, p.Exposed = "L", true
 	return secured(func(s *security) { s.Listeners[0] = p })
 }
@@ -33,14 +33,14 @@ func listener(p private.PortSecurity) fault {
 var weaknesses = []faultCase{
 	{
 		"listener-open", "info brokers 2, 3: listener L accepts remote connections without authentication and",
-		false, listener(private.PortSecurity{}),
+		false, listener(kctlmsg.PortSecurity{}),
 	},
 	{"listener-open", ": karst.rest.addr accepts remote connections without", false, secured(func(s *security) {
-		s.Listeners = []private.PortSecurity{{Name: "karst.rest.addr", Exposed: true}}
+		s.Listeners = []kctlmsg.PortSecurity{{Name: "karst.rest.addr", Exposed: true}}
 	})},
-	{"listener-open", "uses TLS, but", false, listener(private.PortSecurity{Encrypted: true})},
-	{"listener-unencrypted", "L does not use TLS", false, listener(private.PortSecurity{RequiresAuth: true})},
-	{"password-in-clear", "PLAIN", false, listener(private.PortSecurity{RequiresAuth: true, Cleartext: true})},
+	{"listener-open", "uses TLS, but", false, listener(kctlmsg.PortSecurity{Encrypted: true})},
+	{"listener-unencrypted", "L does not use TLS", false, listener(kctlmsg.PortSecurity{RequiresAuth: true})},
+	{"password-in-clear", "PLAIN", false, listener(kctlmsg.PortSecurity{RequiresAuth: true, Cleartext: true})},
 	{"no-trust-store", "any CA", false, secured(func(s *security) { s.Listeners[0].AnyCA = true })},
 	{"token-unverified", "without verifying their signature", false, secured(func(s *security) { s.Listeners[0].AnyToken = true })},
 	{"no-authorizer", "ACLs are not enforced", false, secured(func(s *security) { s.Authorizer = false })},
@@ -63,17 +63,17 @@ var weaknesses = []faultCase{
 		"data-readable", `chmod o-rwx '/a b'\''s'`, false, secured(func(s *security) { s.ReadableData = []string{"/a b's"} }),
 	},
 	{"secret-readable", "in /key", false, secured(func(s *security) { s.ReadableSecrets = []string{"/key"} })},
-	{"security-unknown", "info broker 2", false, logs(private.DescribeLogsResponse{Broker: 2})},
+	{"security-unknown", "info broker 2", false, logs(kctlmsg.DescribeLogsResponse{Broker: 2})},
 	{"security-unknown", "only Karst", false, func(s *Snapshot) { s.Cluster = Cluster{} }},
 }
 
 func TestSecuredAndLocalBrokersHaveNoFinding(t *testing.T) {
 	for name, change := range map[string]func(*security){
 		"secured": func(*security) {},
-		"local":   func(s *security) { *s = security{Listeners: []private.PortSecurity{{}}, ConsoleOpen: true, ACLs: 1} },
+		"local":   func(s *security) { *s = security{Listeners: []kctlmsg.PortSecurity{{}}, ConsoleOpen: true, ACLs: 1} },
 		"local with logins": func(s *security) {
-			weak := private.PortSecurity{RequiresAuth: true, Cleartext: true, AnyToken: true}
-			*s = security{Listeners: []private.PortSecurity{weak}, HTTP: weak, Authorizer: true, AnonymousSuper: true}
+			weak := kctlmsg.PortSecurity{RequiresAuth: true, Cleartext: true, AnyToken: true}
+			*s = security{Listeners: []kctlmsg.PortSecurity{weak}, HTTP: weak, Authorizer: true, AnonymousSuper: true}
 		},
 	} {
 		s := healthySnapshot()

@@ -28,7 +28,7 @@ func (c valueGroup) compare(o valueGroup) int {
 }
 
 // groupByValue returns the camps in their order.
-func groupByValue(d private.DefaultMismatch) (groups []valueGroup) {
+func groupByValue(d kctlmsg.DefaultMismatch) (groups []valueGroup) {
 	for _, id := range slices.Sorted(maps.Keys(d.Values)) {
 		at := slices.IndexFunc(groups, func(c valueGroup) bool { return c.value == d.Values[id] })
 		if at < 0 {
@@ -47,7 +47,7 @@ func groupByValue(d private.DefaultMismatch) (groups []valueGroup) {
 func hasWinner(groups []valueGroup) bool { return len(groups) > 1 && groups[0].compare(groups[1]) < 0 }
 
 // adviceForMismatch leads back to the value that most brokers have. A tie is left to the user.
-func adviceForMismatch(d private.DefaultMismatch) string {
+func adviceForMismatch(d kctlmsg.DefaultMismatch) string {
 	value, text, subject := "VALUE", "the same value", "This"
 	groups := groupByValue(d)
 	if hasWinner(groups) {
@@ -69,7 +69,7 @@ func adviceForMismatch(d private.DefaultMismatch) string {
 }
 
 // clusterWideAdvice leaves --yes out, so that a command which deletes records shows its plan and asks.
-func clusterWideAdvice(d private.DefaultMismatch, value string) string {
+func clusterWideAdvice(d kctlmsg.DefaultMismatch, value string) string {
 	fix := fmt.Sprintf("set a cluster-wide value, which overrides all configuration files: `kctl config set broker "+
 		"default %s=%s`",
 		humanize.ShellQuote(d.Names[0]), humanize.ShellQuote(value))
@@ -80,7 +80,7 @@ func clusterWideAdvice(d private.DefaultMismatch, value string) string {
 }
 
 // deletionWarning returns a sentence on what goes once all brokers have a value, if anything does.
-func deletionWarning(subject string, d private.DefaultMismatch, value string) string {
+func deletionWarning(subject string, d kctlmsg.DefaultMismatch, value string) string {
 	if !d.AffectsDeletion || value == d.Effective {
 		return ""
 	}

@@ -24,7 +24,7 @@ const (
 )
 
 // expiryStatus returns the view of the controller, or else of any broker that has one.
-func (s *Snapshot) expiryStatus() (best private.ExpiryStatus) {
+func (s *Snapshot) expiryStatus() (best kctlmsg.ExpiryStatus) {
 	for _, a := range s.Logs {
 		if a.Expiry != nil && !a.Expiry.AwaitingPeers {
 			best = *a.Expiry
@@ -39,7 +39,7 @@ func (s *Snapshot) expiryStatus() (best private.ExpiryStatus) {
 func clockSkew(s *Snapshot) (out []Finding) {
 	a := s.expiryStatus()
 	for _, id := range slices.Sorted(maps.Keys(a.SkewMs)) {
-		off := impair.SkewText(time.Duration(a.SkewMs[id]) * time.Millisecond)
+		off := impairment.SkewText(time.Duration(a.SkewMs[id]) * time.Millisecond)
 		f := Finding{
 			Severity: Warning, Subject: BrokerSubject(id), Fix: fixClockAdvice,
 			Evidence: "the broker's clock is " + off + " the clocks of most other brokers; this does not cause data " +
@@ -59,7 +59,7 @@ func clockSkew(s *Snapshot) (out []Finding) {
 // retentionDeferred names the brokers that do not delete by their wall clock.
 func retentionDeferred(s *Snapshot) (out []Finding) {
 	for _, l := range s.Logs {
-		a := cmp.Or(l.Expiry, &private.ExpiryStatus{ClockJumpMs: l.ClockJumpMs})
+		a := cmp.Or(l.Expiry, &kctlmsg.ExpiryStatus{ClockJumpMs: l.ClockJumpMs})
 		f := Finding{Severity: Warning, Subject: BrokerSubject(l.Broker)}
 		switch {
 		case a.AwaitingPeers && s.Nodes[l.Broker].UptimeMs > time.Minute.Milliseconds():
@@ -115,9 +115,9 @@ func settingsChanging(s *Snapshot) (out []Finding) {
 }
 
 // mismatchAge asks the broker that has seen a difference for longest, so that a restart does not renew it.
-func (s *Snapshot) mismatchAge(d private.DefaultMismatch) (age time.Duration) {
+func (s *Snapshot) mismatchAge(d kctlmsg.DefaultMismatch) (age time.Duration) {
 	for _, l := range s.Logs {
-		for _, o := range cmp.Or(l.Expiry, &private.ExpiryStatus{}).Mismatches {
+		for _, o := range cmp.Or(l.Expiry, &kctlmsg.ExpiryStatus{}).Mismatches {
 			if slices.Equal(o.Names, d.Names) && maps.Equal(o.Values, d.Values) {
 				age = max(age, time.Duration(o.ForMs)*time.Millisecond)
 			}
@@ -126,7 +126,7 @@ func (s *Snapshot) mismatchAge(d private.DefaultMismatch) (age time.Duration) {
 	return age
 }
 
-func describeMismatch(d private.DefaultMismatch) (evidence, fix string) {
+func describeMismatch(d kctlmsg.DefaultMismatch) (evidence, fix string) {
 	if d.Values == nil {
 		return "the brokers have different values for settings that you are not authorized to describe",
 			askAuthorizedUser

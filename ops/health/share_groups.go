@@ -17,7 +17,7 @@ const maxResets = 6
 
 // discardedRecords tells of the records that were lately given up without a dead letter. That is a warning
 // even for a group without members, whom the records may have crashed.
-func discardedRecords(p private.GroupProgress) []Diagnosis {
+func discardedRecords(p kctlmsg.GroupProgress) []Diagnosis {
 	var records, lastMs int64
 	var topic string
 	var resets []string
@@ -50,7 +50,7 @@ func discardedRecords(p private.GroupProgress) []Diagnosis {
 	}}
 }
 
-func deferredRecords(p private.GroupProgress) []Diagnosis {
+func deferredRecords(p kctlmsg.GroupProgress) []Diagnosis {
 	var paused, delayed, kept int64
 	for _, t := range p.Topics {
 		paused, delayed, kept = paused+t.Queue.Paused, delayed+t.Queue.Delayed, kept+t.Queue.Kept
@@ -121,7 +121,7 @@ func (t topicProgress) compacted() []Diagnosis {
 	}}
 }
 
-func locksOf(p private.GroupProgress) (all private.LockStats) {
+func locksOf(p kctlmsg.GroupProgress) (all kctlmsg.LockStats) {
 	for _, t := range p.Topics {
 		all.Add(t.Queue.Locks)
 	}
@@ -129,7 +129,7 @@ func locksOf(p private.GroupProgress) (all private.LockStats) {
 }
 
 // locksExpire is no warning for a single expiry, as when the machine of a member has failed.
-func locksExpire(p private.GroupProgress, l private.LockStats) []Diagnosis {
+func locksExpire(p kctlmsg.GroupProgress, l kctlmsg.LockStats) []Diagnosis {
 	if l.Expired == 0 || p.Members == 0 {
 		return nil
 	}
@@ -148,7 +148,7 @@ func locksExpire(p private.GroupProgress, l private.LockStats) []Diagnosis {
 	return []Diagnosis{s}
 }
 
-func longProcessing(p private.GroupProgress, l private.LockStats) []Diagnosis {
+func longProcessing(p kctlmsg.GroupProgress, l kctlmsg.LockStats) []Diagnosis {
 	if l.Renewed == 0 {
 		return nil
 	}
@@ -162,7 +162,7 @@ func longProcessing(p private.GroupProgress, l private.LockStats) []Diagnosis {
 		s.Text += ", and has " + humanize.Count(others, "more record") + " to consume"
 	}
 	s.Text += "."
-	if l.RunningMs >= private.LongJobMs {
+	if l.RunningMs >= kctlmsg.LongJobMs {
 		s.Severity, s.Advice = Info, "if processing should not take that long, restart the consumer that keeps "+
 			"renewing the record lock"
 	}
@@ -172,5 +172,5 @@ func longProcessing(p private.GroupProgress, l private.LockStats) []Diagnosis {
 // waitsForLongJobs reports whether rates would mislead, because jobs take longer than a measurement.
 func (t topicProgress) waitsForLongJobs() bool {
 	return t.Lag <= t.Queue.Locks.Renewed ||
-		t.membersBusy && t.Read <= int64(t.members) && t.TimeLagMs < private.LongJobMs
+		t.membersBusy && t.Read <= int64(t.members) && t.TimeLagMs < kctlmsg.LongJobMs
 }

@@ -37,24 +37,24 @@ type Snapshot struct {
 	Taken   time.Time  // on the gatherer's clock
 	Live    []Listener // the brokers that Metadata lists, by id
 	Topics  []Topic    // those that the user may describe, by name
-	Logs    []private.DescribeLogsResponse
+	Logs    []kctlmsg.DescribeLogsResponse
 	Silent  map[int32]string // why a live broker did not describe its logs
 	Disks   []Disk           // of Apache Kafka
 	Growth  bool             // the part Disks was asked for, so the brokers' reports of growth count
 	Crowded []LowSpaceDisk   // see LowSpaceDisks
-	Hanging []private.OpenTxn
-	Groups  []private.GroupProgress // those that the user may describe
+	Hanging []kctlmsg.OpenTxn
+	Groups  []kctlmsg.GroupProgress // those that the user may describe
 	Gaps    []DataGap
 
 	// Gathered are the parts that were asked for. Gaps says what of them is missing.
 	Gathered SnapshotParts
 
-	GroupsLeftOut, LiveGroupsLeftOut int // see private.Lags
+	GroupsLeftOut, LiveGroupsLeftOut int // see kctlmsg.Lags
 	UnsureGroups                     []string
 
-	MirrorStatus []private.Mirror
+	MirrorStatus []kctlmsg.Mirror
 	Archive      ArchiveReports
-	Balance      private.BalanceStatus
+	Balance      kctlmsg.BalanceStatus
 	// Later is a second snapshot, taken after a pause, or nil. Checks use it to rule out problems
 	// that end by themselves.
 	Later *Snapshot

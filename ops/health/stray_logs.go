@@ -36,7 +36,7 @@ func strayLogs(s *Snapshot) (out []Finding) {
 	return out
 }
 
-func strayFinding(a private.DescribeLogsResponse, severity Severity, strays private.StrayLogSummary) Finding {
+func strayFinding(a kctlmsg.DescribeLogsResponse, severity Severity, strays kctlmsg.StrayLogSummary) Finding {
 	prune := pruneCommand(a, strays)
 	left := time.Duration(strays.ExpiresInMs) * time.Millisecond
 	expiry := "will be deleted automatically in " + humanize.Duration(left)
@@ -68,12 +68,12 @@ func strayFinding(a private.DescribeLogsResponse, severity Severity, strays priv
 
 // pruneCommand deletes these strays of a broker and no others. If their topic has more, which may be
 // last copies, it names the directories.
-func pruneCommand(a private.DescribeLogsResponse, strays private.StrayLogSummary) string {
+func pruneCommand(a kctlmsg.DescribeLogsResponse, strays kctlmsg.StrayLogSummary) string {
 	names, flag := []string{strays.Topic}, ""
 	if strays.Kept {
 		flag = " --kept"
 	}
-	if len(strays.Paths) > 0 && slices.ContainsFunc(a.Strays, func(other private.StrayLogSummary) bool {
+	if len(strays.Paths) > 0 && slices.ContainsFunc(a.Strays, func(other kctlmsg.StrayLogSummary) bool {
 		return other.Topic == strays.Topic && other.Reason != strays.Reason && (strays.Kept || !other.Kept)
 	}) {
 		names = nil
@@ -93,14 +93,14 @@ func pruneCommand(a private.DescribeLogsResponse, strays private.StrayLogSummary
 
 // pruneAdvice begins the advice for a crowded disk with its largest stray logs, or returns "".
 func (s *Snapshot) pruneAdvice(d LowSpaceDisk) (advice string, topics []string) {
-	at := slices.IndexFunc(s.Logs, func(a private.DescribeLogsResponse) bool { return a.Broker == d.Broker })
+	at := slices.IndexFunc(s.Logs, func(a kctlmsg.DescribeLogsResponse) bool { return a.Broker == d.Broker })
 	if at < 0 {
 		return "", nil
 	}
-	here := slices.DeleteFunc(slices.Clone(s.Logs[at].Strays), func(strays private.StrayLogSummary) bool {
+	here := slices.DeleteFunc(slices.Clone(s.Logs[at].Strays), func(strays kctlmsg.StrayLogSummary) bool {
 		return !slices.ContainsFunc(strays.Paths, d.containsLog)
 	})
-	slices.SortStableFunc(here, func(a, b private.StrayLogSummary) int { return cmp.Compare(b.Bytes, a.Bytes) })
+	slices.SortStableFunc(here, func(a, b kctlmsg.StrayLogSummary) int { return cmp.Compare(b.Bytes, a.Bytes) })
 	var freed int64
 	for _, strays := range here[:min(len(here), maxNamedLosses)] {
 		advice += fmt.Sprintf("run %s to free %s of stray log data, unless you need it: %s",
@@ -125,7 +125,7 @@ func (d LowSpaceDisk) containsLog(log string) bool {
 
 // strayRecoveryAdvice begins the advice for a damaged log with the stray logs of its partition, such as
 // those of former replicas. It returns "" if there are none.
-func (s *Snapshot) strayRecoveryAdvice(l private.LogProblem) string {
+func (s *Snapshot) strayRecoveryAdvice(l kctlmsg.LogProblem) string {
 	places := s.strayLocations(l.Topic, l.Partition, "run `kctl log dump --committed %[2]s` on the machine of broker %[1]d")
 	if len(places) == 0 {
 		return ""

@@ -17,7 +17,7 @@ import (
 
 // IsHanging reports whether no coordinator will end an open transaction. The caller reads the partition,
 // then the coordinator, then the partition again, so that t did not just begin or end.
-func IsHanging(t private.OpenTxn) bool {
+func IsHanging(t kctlmsg.OpenTxn) bool {
 	c := t.Coordinator
 	if c == nil || !c.Includes {
 		return true
@@ -32,7 +32,7 @@ func IsHanging(t private.OpenTxn) bool {
 // out transactions in deleted topics, and in mirrored topics, where the source cluster ends them.
 // It searches the transactional ids with an unfinished transaction first, and all ids only for the
 // producers that it has not found there.
-func WithCoordinatorState(im *metadata.Image, open []private.OpenTxn) (out []private.OpenTxn) {
+func WithCoordinatorState(im *metadata.Image, open []kctlmsg.OpenTxn) (out []kctlmsg.OpenTxn) {
 	known := map[int64]*metadata.Txn{}
 	for _, t := range open {
 		known[t.ProducerID] = nil
@@ -56,7 +56,7 @@ func WithCoordinatorState(im *metadata.Image, open []private.OpenTxn) (out []pri
 		t.Coordinator = nil
 		if id := known[t.ProducerID]; id != nil {
 			includes := id.Has(metadata.TxnPartition{Topic: topic.ID, Partition: t.Partition})
-			t.Coordinator = &private.CoordinatorTxnState{
+			t.Coordinator = &kctlmsg.CoordinatorTxnState{
 				State: id.State.String(), Epoch: id.Epoch, Includes: includes, Version: id.Version,
 			}
 		}
@@ -79,7 +79,7 @@ const (
 )
 
 // TxnOutcomeOf is the outcome of a hanging transaction.
-func TxnOutcomeOf(t private.OpenTxn) TxnOutcome {
+func TxnOutcomeOf(t kctlmsg.OpenTxn) TxnOutcome {
 	c := t.Coordinator
 	if c == nil {
 		return TxnOutcomeUnknown
@@ -100,7 +100,7 @@ func TxnOutcomeOf(t private.OpenTxn) TxnOutcome {
 }
 
 // ExplainHanging says what the coordinator knows of a hanging transaction, and how to end it.
-func ExplainHanging(t private.OpenTxn) (knows, fix string) {
+func ExplainHanging(t kctlmsg.OpenTxn) (knows, fix string) {
 	where := fmt.Sprintf("--topic %s --partition %d --start-offset %d --yes",
 		humanize.ShellQuote(t.Topic), t.Partition, t.Start)
 	commit, abort := "`kctl txn commit "+where+"`", "`kctl txn abort "+where+"`"
@@ -125,13 +125,13 @@ func ExplainHanging(t private.OpenTxn) (knows, fix string) {
 }
 
 // StillHanging returns the transactions that both of two successive searches have found.
-func StillHanging(first, second []private.OpenTxn) []private.OpenTxn {
-	seen := map[private.OpenTxn]bool{}
+func StillHanging(first, second []kctlmsg.OpenTxn) []kctlmsg.OpenTxn {
+	seen := map[kctlmsg.OpenTxn]bool{}
 	for _, t := range first {
 		t.Coordinator = nil
 		seen[t] = true
 	}
-	return slices.DeleteFunc(slices.Clone(second), func(t private.OpenTxn) bool {
+	return slices.DeleteFunc(slices.Clone(second), func(t kctlmsg.OpenTxn) bool {
 		t.Coordinator = nil
 		return !seen[t]
 	})

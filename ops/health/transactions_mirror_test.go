@@ -13,7 +13,7 @@ func TestTransactionsInMirrorTopicAreNotHanging(t *testing.T) {
 		im, _, err := metadata.Empty().Apply(1, metadata.CreateTopic{
 			ID: uuid.UUID{1}, Name: "t", Partitions: [][]metadata.BrokerID{{1}}, Ingest: state,
 		})
-		if got := WithCoordinatorState(im, []private.OpenTxn{{Topic: "t"}}); err != nil || len(got) != want {
+		if got := WithCoordinatorState(im, []kctlmsg.OpenTxn{{Topic: "t"}}); err != nil || len(got) != want {
 			t.Errorf("with the copy state %v: %v, %v", state, got, err)
 		}
 	}

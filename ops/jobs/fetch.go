@@ -1,4 +1,4 @@
-package jobs
+package shareworker
 
 import (
 	"cmp"
@@ -94,7 +94,7 @@ func (m *Member) fetchFromNextBroker(ctx context.Context) error {
 	byLeader, began := m.partitionsByLeader(), time.Now()
 	maps.DeleteFunc(byLeader, func(broker int32, _ []partition) bool { return began.Before(m.session(broker).retryAt) })
 	if len(byLeader) == 0 {
-		tick.Sleep(ctx.Done(), idleWait/5)
+		timeutil.Sleep(ctx.Done(), idleWait/5)
 		return nil
 	}
 	brokers := slices.Sorted(maps.Keys(byLeader))
@@ -138,7 +138,7 @@ func (m *Member) fetch(ctx context.Context, s *session, partitions []partition, 
 	req.GroupID, req.MemberID, req.ShareSessionEpoch = &m.group, &m.id, s.epoch
 	resp, err := req.RequestWith(ctx, s.broker)
 	if err == nil {
-		err = fault.FromCode(resp.ErrorCode, resp.ErrorMessage)
+		err = operr.FromCode(resp.ErrorCode, resp.ErrorMessage)
 	}
 	return resp, s.advance(err)
 }
@@ -152,12 +152,12 @@ func (m *Member) collect(ctx context.Context, resp *kmsg.ShareFetchResponse, sen
 			if resp.Version < renewVersion {
 				job.failure = errNoRenewal
 			}
-			err := fault.FromCode(p.ErrorCode, p.ErrorMessage)
+			err := operr.FromCode(p.ErrorCode, p.ErrorMessage)
 			if err == nil && len(p.AcquiredRecords) > 0 {
 				m.empty = 0
 				err = m.collectPartition(ctx, job, &p)
 			}
-			first = cmp.Or(first, fault.Wrap(fmt.Sprintf("%s-%d", job.Topic, job.Partition), err))
+			first = cmp.Or(first, operr.Wrap(fmt.Sprintf("%s-%d", job.Topic, job.Partition), err))
 		}
 	}
 	return first
@@ -168,9 +168,9 @@ func (m *Member) collectPartition(ctx context.Context, job Job, p *kmsg.ShareFet
 	decoded, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{},
 		&kmsg.FetchResponseTopicPartition{RecordBatches: p.Records}, m.decompressor, nil)
 	if decoded.Err != nil || len(p.Records) == 0 {
-		unreadable := fault.WithMessage(kerr.InvalidRecord,
+		unreadable := operr.WithMessage(kerr.InvalidRecord,
 			fmt.Sprintf("offset %d cannot be read", p.AcquiredRecords[0].FirstOffset))
-		return &fault.Error{
+		return &operr.Error{
 			Err:    fmt.Errorf("%w: %w", unreadable, cmp.Or(decoded.Err, io.ErrUnexpectedEOF)),
 			Advice: "the record batch may be corrupt; run `kctl doctor`, and check the log of the partition's leader",
 		}

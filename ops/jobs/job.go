@@ -1,4 +1,4 @@
-package jobs
+package shareworker
 
 import (
 	"context"
@@ -76,7 +76,7 @@ func (m *Member) Acknowledge(ctx context.Context, job *Job, status kgo.AckStatus
 	for {
 		// After a failure, a renewal finds out whether the lock still holds, also at a new leader.
 		err := m.send(ctx, job, status)
-		if err == nil || m.Renew(ctx, job) != nil || !tick.Sleep(ctx.Done(), retryBackoff) {
+		if err == nil || m.Renew(ctx, job) != nil || !timeutil.Sleep(ctx.Done(), retryBackoff) {
 			return err
 		}
 	}
@@ -112,7 +112,7 @@ func (m *Member) send(ctx context.Context, job *Job, status kgo.AckStatus) (err 
 	sent := time.Now()
 	resp, err := req.RequestWith(ctx, s.broker)
 	if err == nil {
-		err = fault.FromCode(resp.ErrorCode, resp.ErrorMessage)
+		err = operr.FromCode(resp.ErrorCode, resp.ErrorMessage)
 	}
 	if s.advance(err) == nil {
 		err = outcomeOf(resp)
@@ -133,5 +133,5 @@ func outcomeOf(resp *kmsg.ShareAcknowledgeResponse) error {
 		strings.Contains(strings.ToLower(*p.ErrorMessage), "renew") {
 		return errNoRenewal
 	}
-	return fault.FromCode(p.ErrorCode, p.ErrorMessage)
+	return operr.FromCode(p.ErrorCode, p.ErrorMessage)
 }

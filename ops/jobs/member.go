@@ -1,4 +1,4 @@
-// Package jobs is a member of a share group that works on one record at a time, for however long.
+// Package shareworker is a member of a share group that works on one record at a time, for however long.
 //
 // It sends the requests itself, because franz-go's share consumer does not suit long jobs. That one
 // can fetch a record ahead, which then waits beside idle members and loses a delivery, and it gives
@@ -6,7 +6,7 @@
 //
 // The member fetches from all partitions of its topics, and not only from those assigned to it, so
 // that it is never idle beside a backlog. Leaders do not check the assignment, in Kafka either.
-package jobs
+package shareworker
 
 import (
 	"context"
@@ -106,12 +106,12 @@ func (m *Member) Leave(ctx context.Context) {
 }
 
 func (m *Member) heartbeatLoop(ctx context.Context) {
-	epoch, misses, backoff := int32(openEpoch), 0, tick.Backoff{First: retryBackoff / 2, Max: time.Second}
-	for delay := time.Duration(0); tick.Sleep(ctx.Done(), delay); {
+	epoch, misses, backoff := int32(openEpoch), 0, timeutil.Backoff{First: retryBackoff / 2, Max: time.Second}
+	for delay := time.Duration(0); timeutil.Sleep(ctx.Done(), delay); {
 		resp, err := m.heartbeat(ctx, epoch)
 		delay, misses = backoff.Delay(misses), misses+1
 		m.mu.Lock()
-		m.heartbeatErr = fault.Wrap("group "+m.group, err)
+		m.heartbeatErr = operr.Wrap("group "+m.group, err)
 		switch {
 		case err == nil:
 			m.newEpoch = m.newEpoch || resp.MemberEpoch != epoch
@@ -122,7 +122,7 @@ func (m *Member) heartbeatLoop(ctx context.Context) {
 			if len(m.assigned) > 0 {
 				delay, misses = max(retryBackoff, time.Duration(resp.HeartbeatIntervalMillis)*time.Millisecond), 0
 			}
-		case epoch != openEpoch && (transient.CommitError(err) || errors.Is(err, kerr.GroupIDNotFound)):
+		case epoch != openEpoch && (retriable.CommitError(err) || errors.Is(err, kerr.GroupIDNotFound)):
 			epoch, m.assigned, m.heartbeatErr = openEpoch, nil, nil // the group has dropped the member
 		}
 		m.mu.Unlock()
@@ -151,7 +151,7 @@ func (m *Member) heartbeat(ctx context.Context, epoch int32) (*kmsg.ShareGroupHe
 	}
 	resp, err := req.RequestWith(ctx, m.coordinator)
 	if err == nil {
-		err = fault.FromCode(resp.ErrorCode, resp.ErrorMessage)
+		err = operr.FromCode(resp.ErrorCode, resp.ErrorMessage)
 	}
 	if err != nil {
 		m.coordinator = nil
@@ -191,7 +191,7 @@ func isPermanent(err error) bool {
 	case kerr.UnknownServerError, kerr.ShareSessionNotFound, kerr.InvalidShareSessionEpoch, kerr.FencedLeaderEpoch:
 		return false
 	}
-	return err != nil && !transient.PollError(&kgo.ErrGroupSession{Err: err})
+	return err != nil && !retriable.PollError(&kgo.ErrGroupSession{Err: err})
 }
 
 // partitionsByLeader returns the partitions to fetch from. There are none while the member has no

@@ -145,7 +145,7 @@ func (r Reader) Offsets(ctx context.Context, logs []ops.PartitionLog, timestamp 
 		raw, err := r.send(ctx, leader, req)
 		resp, _ := raw.(*kmsg.ListOffsetsResponse)
 		if err != nil || len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != len(asked) {
-			failure = &PartitionError{asked[0].Partition, cmp.Or(err, fault.ErrNoResult)}
+			failure = &PartitionError{asked[0].Partition, cmp.Or(err, operr.ErrNoResult)}
 			continue
 		}
 		for _, p := range resp.Topics[0].Partitions {

@@ -9,9 +9,9 @@ import (
 )
 
 func TestCaughtUpFailsIfAFreshPollFindsAnUnmirroredTopic(t *testing.T) {
-	m := private.Mirror{
-		State: private.StateFailed, PolledMs: 5000,
-		Skipped: []private.MirrorNote{{Text: "harmless"}, {Kind: private.NoteNotMirrored, Text: "topic u has no copy"}},
+	m := kctlmsg.Mirror{
+		State: kctlmsg.StateFailed, PolledMs: 5000,
+		Skipped: []kctlmsg.MirrorNote{{Text: "harmless"}, {Kind: kctlmsg.NoteNotMirrored, Text: "topic u has no copy"}},
 	}
 	if _, err := CaughtUp(m, 0, time.Second); err != nil {
 		t.Errorf("a poll from before the wait: %v", err)
@@ -22,18 +22,18 @@ func TestCaughtUpFailsIfAFreshPollFindsAnUnmirroredTopic(t *testing.T) {
 	if notes := Omissions(m.MirrorMetadata); len(notes) != 2 || notes[0].Kind != "uncopied" {
 		t.Errorf("got the notes %v", notes)
 	}
-	if done, _ := CaughtUp(private.Mirror{Topics: []private.MirrorTopic{{}}, PolledMs: -1}, 0, 0); done {
+	if done, _ := CaughtUp(kctlmsg.Mirror{Topics: []kctlmsg.MirrorTopic{{}}, PolledMs: -1}, 0, 0); done {
 		t.Error("a mirror has caught up before the source's topics are known")
 	}
 }
 
 func TestMirrorWithoutTopicsOrWithOutdatedOnesHasNotCaughtUp(t *testing.T) {
-	m := private.Mirror{State: private.StateMirroring, PolledMs: 500}
+	m := kctlmsg.Mirror{State: kctlmsg.StateMirroring, PolledMs: 500}
 	_, later := CaughtUp(m, 0, time.Second)
 	if done, err := CaughtUp(m, 0, 0); done || err != nil || later == nil {
 		t.Error("a mirror without topics must fail the wait at its next poll")
 	}
-	m = mirrorIn(private.StateMirroring)
+	m = mirrorIn(kctlmsg.StateMirroring)
 	m.OutdatedTopics = 1
 	if _, err := CaughtUp(m, 1000, 0); err == nil {
 		t.Error("an outdated topic does not fail the wait")

@@ -20,7 +20,7 @@ type Note struct {
 }
 
 // Notes lists what an operator must know about a mirror, the most urgent first.
-func Notes(m private.Mirror, now time.Time) (notes []Note) {
+func Notes(m kctlmsg.Mirror, now time.Time) (notes []Note) {
 	if m.SourceError != "" {
 		since := "has not been read successfully yet"
 		if m.PolledMs >= 0 {
@@ -67,13 +67,13 @@ func Notes(m private.Mirror, now time.Time) (notes []Note) {
 	return append(notes, Omissions(m.MirrorMetadata)...)
 }
 
-func problemNotes(t private.MirrorTopic) (notes []Note) {
+func problemNotes(t kctlmsg.MirrorTopic) (notes []Note) {
 	add := func(kind, format string, args ...any) {
 		notes = append(notes, Note{Kind: kind, Topic: t.Name, Text: fmt.Sprintf(format, args...)})
 	}
 	for _, p := range t.Partitions {
 		switch {
-		case p.State == private.StateFailed:
+		case p.State == kctlmsg.StateFailed:
 			add("failed", "%s-%d: %s", t.Name, p.Partition, p.Error)
 		case p.Error != "":
 			add("retrying", "%s-%d: %s", t.Name, p.Partition, p.Error)
@@ -95,7 +95,7 @@ func problemNotes(t private.MirrorTopic) (notes []Note) {
 }
 
 // pendingNotes has one note for each setting, and one for the log starts of all partitions.
-func pendingNotes(t private.MirrorTopic, now time.Time) (notes []Note) {
+func pendingNotes(t kctlmsg.MirrorTopic, now time.Time) (notes []Note) {
 	add := func(what string, dueMs int64) {
 		wait := humanize.Duration(max(0, time.UnixMilli(dueMs).Sub(now)))
 		notes = append(notes, Note{Kind: "pending", Topic: t.Name, Text: t.Name + ": " + what + " in " + wait})
@@ -124,11 +124,11 @@ func pendingNotes(t private.MirrorTopic, now time.Time) (notes []Note) {
 
 // Omissions returns notes about what a mirror, existing or planned, does not copy, so that the
 // operator must do it.
-func Omissions(x private.MirrorMetadata) []Note {
-	warnings := slices.DeleteFunc(slices.Clone(x.Skipped), func(n private.MirrorNote) bool {
-		return n.Kind == "" || n.Kind == private.NoteNotMirrored
+func Omissions(x kctlmsg.MirrorMetadata) []Note {
+	warnings := slices.DeleteFunc(slices.Clone(x.Skipped), func(n kctlmsg.MirrorNote) bool {
+		return n.Kind == "" || n.Kind == kctlmsg.NoteNotMirrored
 	})
-	notes := slices.Concat(ofKind("uncopied", x.SkippedOfKind(private.NoteNotMirrored)), ofKind("warning", warnings),
+	notes := slices.Concat(ofKind("uncopied", x.SkippedOfKind(kctlmsg.NoteNotMirrored)), ofKind("warning", warnings),
 		ofKind("missing-right", x.MissingPermissions), ofKind("skipped", x.SkippedOfKind("")),
 		ofKind("access", x.AccessEffects))
 	if len(x.UsersToCreate) > 0 {
@@ -141,7 +141,7 @@ func Omissions(x private.MirrorMetadata) []Note {
 	return notes
 }
 
-func ofKind(kind string, given []private.MirrorNote) (notes []Note) {
+func ofKind(kind string, given []kctlmsg.MirrorNote) (notes []Note) {
 	for _, n := range given {
 		notes = append(notes, Note{kind, n.Topic, n.Group, n.Text})
 	}
@@ -149,7 +149,7 @@ func ofKind(kind string, given []private.MirrorNote) (notes []Note) {
 }
 
 // LastLagText tells the last known lag of a mirror whose source does not answer.
-func LastLagText(l private.LastLag) string {
+func LastLagText(l kctlmsg.LastLag) string {
 	text := humanize.Count(l.Records, "record") + " behind when the source last responded"
 	if l.AgeMs >= 0 {
 		text += ", " + humanize.Duration(time.Duration(l.AgeMs)*time.Millisecond) + " ago"

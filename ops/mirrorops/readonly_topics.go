@@ -25,16 +25,16 @@ type ReadOnlyTopic struct {
 func ReadOnlyTopics(ctx context.Context, c ops.Client) map[string]ReadOnlyTopic {
 	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
 	defer cancel()
-	b, err := c.BrokerSupporting(ctx, private.DescribeMirrorsKey, ErrUnsupported)
+	b, err := c.BrokerSupporting(ctx, kctlmsg.DescribeMirrorsKey, ErrUnsupported)
 	if err != nil {
 		return nil
 	}
-	all, _ := private.DescribeMirrors.Call(ctx, ops.Optional(b), private.MirrorsRequest{}) // after an error it is empty
+	all, _ := kctlmsg.DescribeMirrors.Call(ctx, ops.Optional(b), kctlmsg.MirrorsRequest{}) // after an error it is empty
 	mirrored := map[string]ReadOnlyTopic{}
 	for _, m := range all.Mirrors {
 		settings, _ := mirror.ParseSettings(m.Settings) // the broker has checked them
 		for _, t := range m.Topics {
-			if t.State != private.StateStopped && !t.Deleted {
+			if t.State != kctlmsg.StateStopped && !t.Deleted {
 				mirrored[t.Name] = ReadOnlyTopic{m.Name, t.State, settings}
 			}
 		}

@@ -10,10 +10,10 @@ import (
 )
 
 // mirrorIn has the topics a, b and so on, in the given states.
-func mirrorIn(states string) private.Mirror {
-	m := private.Mirror{Name: "old", Waiting: []private.MirrorNote{{Text: "group billing has members"}}}
+func mirrorIn(states string) kctlmsg.Mirror {
+	m := kctlmsg.Mirror{Name: "old", Waiting: []kctlmsg.MirrorNote{{Text: "group billing has members"}}}
 	for i, state := range strings.Fields(states) {
-		m.Topics = append(m.Topics, private.MirrorTopic{Name: string(rune('a' + i)), State: state})
+		m.Topics = append(m.Topics, kctlmsg.MirrorTopic{Name: string(rune('a' + i)), State: state})
 	}
 	return m
 }
@@ -50,12 +50,12 @@ func TestHiddenTopicsAreNotAssumedWritableOrAbandoned(t *testing.T) {
 		failover    bool
 		state, want string
 	}{
-		{false, private.StateStopped, "result is unknown"},
-		{true, private.StateStopping, "false <nil>"},
-		{true, private.StateStopped, "true <nil>"},
+		{false, kctlmsg.StateStopped, "result is unknown"},
+		{true, kctlmsg.StateStopping, "false <nil>"},
+		{true, kctlmsg.StateStopped, "true <nil>"},
 	} {
 		e := endWatch{failover: tt.failover, topics: []string{"a"}}
-		m := private.Mirror{Topics: []private.MirrorTopic{{Name: private.HiddenName, State: tt.state}}}
+		m := kctlmsg.Mirror{Topics: []kctlmsg.MirrorTopic{{Name: kctlmsg.HiddenName, State: tt.state}}}
 		if got := fmt.Sprint(e.update(m, time.Unix(0, 0))); !strings.Contains(got, tt.want) {
 			t.Errorf("%+v: %s", tt, got)
 		}
@@ -68,7 +68,7 @@ func TestUnknownLagIsNotCaughtUp(t *testing.T) {
 		sourceError string
 		want        bool
 	}{{0, "", true}, {10, "", true}, {11, "", false}, {-1, "", false}, {0, "connection refused", false}} {
-		m := mirrorIn(private.StateMirroring)
+		m := mirrorIn(kctlmsg.StateMirroring)
 		m.LagRecords, m.SourceError = tt.lag, tt.sourceError
 		if got, err := CaughtUp(m, 10, 0); got != tt.want || err != nil {
 			t.Errorf("%+v: %v, %v", tt, got, err)
@@ -77,9 +77,9 @@ func TestUnknownLagIsNotCaughtUp(t *testing.T) {
 }
 
 func TestNotesReportProblemsThatTheLagDoesNotShow(t *testing.T) {
-	m := private.Mirror{Name: "old", SourceError: "connection refused", PolledMs: 5000, Topics: []private.MirrorTopic{{
-		Name: "a", PartitionCount: 3, LateRecords: 2, Partitions: []private.MirrorPartition{{Partition: 1, Missed: 7}},
-		Pending: []private.MirrorPendingDeletion{
+	m := kctlmsg.Mirror{Name: "old", SourceError: "connection refused", PolledMs: 5000, Topics: []kctlmsg.MirrorTopic{{
+		Name: "a", PartitionCount: 3, LateRecords: 2, Partitions: []kctlmsg.MirrorPartition{{Partition: 1, Missed: 7}},
+		Pending: []kctlmsg.MirrorPendingDeletion{
 			{Partition: 0, Start: 9, DueAtMs: 9_000_000},
 			{Partition: 2, Start: 9, DueAtMs: 60_000},
 			{Setting: "retention.ms", Value: "1", DueAtMs: 7_200_000},
@@ -100,11 +100,11 @@ pending: a: the source has deleted old records in 2 of 3 partitions; the mirror 
 }
 
 func TestNotesDistinguishAnAbandonedCutoverFromARunningOne(t *testing.T) {
-	m := private.Mirror{State: private.StateMirroring, Waiting: []private.MirrorNote{{Text: "g has members"}}}
+	m := kctlmsg.Mirror{State: kctlmsg.StateMirroring, Waiting: []kctlmsg.MirrorNote{{Text: "g has members"}}}
 	for state, want := range map[string]string{
-		private.StateStopping: "g has members", private.StateMirroring: "the last cutover did not complete: g has members",
+		kctlmsg.StateStopping: "g has members", kctlmsg.StateMirroring: "the last cutover did not complete: g has members",
 	} {
-		m.Topics = []private.MirrorTopic{{Name: "t", State: state}}
+		m.Topics = []kctlmsg.MirrorTopic{{Name: "t", State: state}}
 		if got := Notes(m, time.Unix(0, 0)); len(got) != 1 || got[0].Text != want {
 			t.Errorf("%s: %+v", state, got)
 		}

@@ -19,18 +19,18 @@ import (
 
 // LiveBrokers returns the live brokers with their racks, by id. All are marked as open for new
 // replicas.
-func LiveBrokers(ctx context.Context, c ops.Client) ([]planner.Broker, error) {
+func LiveBrokers(ctx context.Context, c ops.Client) ([]placement.Broker, error) {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = []kmsg.MetadataRequestTopic{}
 	resp, err := req.RequestWith(ctx, c.Kafka)
 	if err != nil {
 		return nil, err
 	}
-	var out []planner.Broker
+	var out []placement.Broker
 	for _, b := range resp.Brokers {
-		out = append(out, planner.Broker{ID: b.NodeID, Rack: *cmp.Or(b.Rack, new("")), Role: planner.RoleOpen})
+		out = append(out, placement.Broker{ID: b.NodeID, Rack: *cmp.Or(b.Rack, new("")), Role: placement.RoleOpen})
 	}
-	slices.SortFunc(out, func(a, b planner.Broker) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortFunc(out, func(a, b placement.Broker) int { return cmp.Compare(a.ID, b.ID) })
 	return out, nil
 }
 
@@ -40,52 +40,52 @@ type dirsByBroker map[int32]*kmsg.DescribeLogDirsResponse
 // It uses Kafka's requests. Karst also supplies the partitions' traffic and the brokers that are
 // down. dirs gets the log directories of the brokers that have several.
 func readLayout(ctx context.Context, c ops.Client, dirs dirsByBroker,
-) (rows []PartitionRow, r planner.Request, err error) {
+) (rows []PartitionRow, r placement.Request, err error) {
 	if r.Brokers, err = LiveBrokers(ctx, c); err != nil {
 		return nil, r, err
 	}
 	if rows, err = PartitionRows(ctx, c, nil, true); err != nil {
 		return nil, r, err
 	}
-	inputs, err := ops.DescribeBalance(ctx, c, private.BalanceRequest{Inputs: true})
+	inputs, err := ops.DescribeBalance(ctx, c, kctlmsg.BalanceRequest{Inputs: true})
 	if err != nil && !errors.Is(err, ops.ErrNoBalancer) {
-		c.Warn("the plan does not take traffic into account: %s", fault.Text(err))
+		c.Warn("the plan does not take traffic into account: %s", operr.Text(err))
 	}
 	for _, away := range inputs.Unavailable {
-		r.Brokers = slices.DeleteFunc(r.Brokers, func(b planner.Broker) bool { return b.ID == away.ID })
-		r.Brokers = append(r.Brokers, planner.Broker{ID: away.ID, Rack: away.Rack, Role: planner.RoleClosed, Unavailable: true})
+		r.Brokers = slices.DeleteFunc(r.Brokers, func(b placement.Broker) bool { return b.ID == away.ID })
+		r.Brokers = append(r.Brokers, placement.Broker{ID: away.ID, Rack: away.Rack, Role: placement.RoleClosed, Unavailable: true})
 	}
-	r.Partitions = make([]planner.Partition, len(rows))
+	r.Partitions = make([]placement.Partition, len(rows))
 	for i, row := range rows {
-		r.Partitions[i] = planner.Partition{
-			Topic: row.Topic, Index: row.Partition, Replicas: row.Target(), Bytes: planner.UnknownSize,
+		r.Partitions[i] = placement.Partition{
+			Topic: row.Topic, Index: row.Partition, Replicas: row.Target(), Bytes: placement.UnknownSize,
 			Traffic: inputs.Traffic[row.Topic], Removing: row.Removing,
 		}
 	}
 	if err := readSizes(ctx, c, rows, r, dirs); err != nil {
-		c.Warn("cannot determine the size of some partitions: %s", fault.Text(err))
+		c.Warn("cannot determine the size of some partitions: %s", operr.Text(err))
 	}
 	return rows, r, nil
 }
 
 // readSizes fills in the disks and the sizes of the leaders' logs, for the brokers that answer. It
 // does not use kadm, which would build a map entry for every replica.
-func readSizes(ctx context.Context, c ops.Client, rows []PartitionRow, r planner.Request, dirs dirsByBroker) (err error) {
+func readSizes(ctx context.Context, c ops.Client, rows []PartitionRow, r placement.Request, dirs dirsByBroker) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 	defer cancel()
 	for _, shard := range c.Kafka.RequestSharded(ctx, kmsg.NewPtrDescribeLogDirsRequest()) {
 		if shard.Err != nil {
-			err = cmp.Or(err, fault.Wrap(health.BrokerSubject(shard.Meta.NodeID), shard.Err))
+			err = cmp.Or(err, operr.Wrap(health.BrokerSubject(shard.Meta.NodeID), shard.Err))
 			continue
 		}
 		resp := shard.Resp.(*kmsg.DescribeLogDirsResponse)
-		err = cmp.Or(err, fault.FromCode(resp.ErrorCode, nil))
-		at := slices.IndexFunc(r.Brokers, func(b planner.Broker) bool { return b.ID == shard.Meta.NodeID })
+		err = cmp.Or(err, operr.FromCode(resp.ErrorCode, nil))
+		at := slices.IndexFunc(r.Brokers, func(b placement.Broker) bool { return b.ID == shard.Meta.NodeID })
 		if len(resp.Dirs) > 1 {
 			dirs[shard.Meta.NodeID] = resp
 		}
 		if at >= 0 {
-			r.Brokers[at].Capacity, r.Brokers[at].Used = planner.EffectiveDiskUsage(c.Directories(ctx, shard.Meta.NodeID, resp))
+			r.Brokers[at].Capacity, r.Brokers[at].Used = placement.EffectiveDiskUsage(c.Directories(ctx, shard.Meta.NodeID, resp))
 		}
 		for _, d := range resp.Dirs {
 			for _, t := range d.Topics {

@@ -23,7 +23,7 @@ const waiting = "waiting"
 func MarkLeaderless(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) {
 	topics, err := c.Topics(ctx, nil, true)
 	if err != nil {
-		c.Warn("cannot check that the partitions have leaders to copy from: %s", fault.Text(err))
+		c.Warn("cannot check that the partitions have leaders to copy from: %s", operr.Text(err))
 		return
 	}
 	rows := RowsByPartition(PartitionsIn(topics))
@@ -103,12 +103,12 @@ func notServing(ctx context.Context, c ops.Client, of []ops.TopicPartition) (res
 		case t.Err != nil || p.Err != nil:
 			err = cmp.Or(t.Err, p.Err)
 		case !responded:
-			err = fault.ErrNoResult
+			err = operr.ErrNoResult
 		case err == nil && len(p.ISR) < len(p.Replicas):
 			err = errCatchingUp
 		}
 		if err != nil {
-			rest, why = append(rest, tp), cmp.Or(why, fault.Wrap(tp.String(), err))
+			rest, why = append(rest, tp), cmp.Or(why, operr.Wrap(tp.String(), err))
 		}
 	}
 	return rest, why

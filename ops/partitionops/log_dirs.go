@@ -45,7 +45,7 @@ func planDirMoves(ctx context.Context, c ops.Client, id int32, described *kmsg.D
 	for _, m := range moves {
 		leaves[m.TopicPartition] = !slices.Contains(m.To, id)
 	}
-	var logs []planner.Log
+	var logs []placement.Log
 	sizes := map[ops.TopicPartition]int64{}
 	for _, d := range described.Dirs {
 		for _, t := range d.Topics {
@@ -56,7 +56,7 @@ func planDirMoves(ctx context.Context, c ops.Client, id int32, described *kmsg.D
 					out = append(out, DirMove{PartitionReplica: PartitionReplica{tp, id}, To: d.Dir, Running: true})
 				default:
 					sizes[tp] = p.Size
-					logs = append(logs, planner.Log{Topic: t.Topic, Index: p.Partition, Dir: d.Dir, Bytes: p.Size})
+					logs = append(logs, placement.Log{Topic: t.Topic, Index: p.Partition, Dir: d.Dir, Bytes: p.Size})
 				}
 			}
 		}
@@ -68,7 +68,7 @@ func planDirMoves(ctx context.Context, c ops.Client, id int32, described *kmsg.D
 				cordoned = append(cordoned, d.Dir)
 			}
 		}
-		for _, l := range planner.SpreadOverDisks(c.Directories(ctx, id, described), cordoned, logs) {
+		for _, l := range placement.SpreadOverDisks(c.Directories(ctx, id, described), cordoned, logs) {
 			tp := ops.TopicPartition{Topic: l.Topic, Partition: l.Index}
 			out = append(out, DirMove{PartitionReplica: PartitionReplica{tp, id}, To: l.Dir})
 		}
@@ -86,7 +86,7 @@ func (p Plan) start(ctx context.Context, c ops.Client, throttle int64) (err erro
 	}
 	for _, m := range p.DirMoves {
 		if err == nil && !m.Running { // a second request would begin the copy anew
-			err = fault.Wrap(m.String(), StartDirMove(ctx, c, m.PartitionReplica, m.To))
+			err = operr.Wrap(m.String(), StartDirMove(ctx, c, m.PartitionReplica, m.To))
 		}
 	}
 	return err
@@ -97,12 +97,12 @@ func (p Plan) start(ctx context.Context, c ops.Client, throttle int64) (err erro
 func WaitForDirMoves(ctx context.Context, c ops.Client, moves []DirMove) error {
 	stopped := map[PartitionReplica]bool{} // one look proves nothing: directories are described one by one
 	for left := slices.Clone(moves); len(left) > 0; {
-		if !tick.Sleep(ctx.Done(), time.Second/2) {
+		if !timeutil.Sleep(ctx.Done(), time.Second/2) {
 			if errors.Is(ctx.Err(), context.Canceled) {
 				return ctx.Err()
 			}
-			return &fault.Error{
-				Kind: fault.Timeout, Text: fmt.Sprintf("timed out with %s; the moves continue in the background",
+			return &operr.Error{
+				Kind: operr.Timeout, Text: fmt.Sprintf("timed out with %s; the moves continue in the background",
 					DescribeDirMoves(left)),
 				Advice: "to wait longer, run `kctl partition rebalance --yes --wait --timeout 1h`",
 			}
@@ -113,8 +113,8 @@ func WaitForDirMoves(ctx context.Context, c ops.Client, moves []DirMove) error {
 			at := dirs[m.PartitionReplica]
 			stays := at.Now != "" && at.Next != m.To
 			if stays && stopped[m.PartitionReplica] {
-				return &fault.Error{
-					Kind: fault.Conflict, Text: fmt.Sprintf("the move of %s to %s was abandoned", m.PartitionReplica, m.To),
+				return &operr.Error{
+					Kind: operr.Conflict, Text: fmt.Sprintf("the move of %s to %s was abandoned", m.PartitionReplica, m.To),
 					Advice: "run `kctl doctor` to check for failures, then run the command again to create a new plan",
 				}
 			}

@@ -14,7 +14,7 @@ import (
 
 // Loss is a loss of records, with the broker that tells of it.
 type Loss struct {
-	private.LostRecords
+	kctlmsg.LostRecords
 	Broker    int32
 	Dismissed bool
 }
@@ -70,8 +70,8 @@ func Dismissal(c ops.Client, losses []Loss) ops.Change {
 	}}
 }
 
-func dismiss(ctx context.Context, c ops.Client, broker int32, ids []string) ([]private.LostRecords, error) {
-	a, err := private.DismissLosses.Call(ctx, c.Kafka.Broker(int(broker)), private.DismissLossesRequest{IDs: ids})
+func dismiss(ctx context.Context, c ops.Client, broker int32, ids []string) ([]kctlmsg.LostRecords, error) {
+	a, err := kctlmsg.DismissLosses.Call(ctx, c.Kafka.Broker(int(broker)), kctlmsg.DismissLossesRequest{IDs: ids})
 	if err := cmp.Or(err, a.Err()); err != nil {
 		return nil, fmt.Errorf("broker %d: %w", broker, err)
 	}

@@ -90,7 +90,7 @@ func KnownReassignments(ctx context.Context,
 	defer cancel()
 	moving, err := listUnlessQuorumLost(ctx, c.Optionally())
 	if err != nil {
-		c.Warn("ongoing reassignments are not shown: %s", fault.Text(err))
+		c.Warn("ongoing reassignments are not shown: %s", operr.Text(err))
 	}
 	return moving
 }
@@ -112,10 +112,10 @@ func ListReassignments(ctx context.Context,
 ) (map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse, error) {
 	resp, err := kmsg.NewPtrListPartitionReassignmentsRequest().RequestWith(ctx, c.RequestorFor(c.Kafka))
 	if err == nil {
-		err = fault.FromCode(resp.ErrorCode, resp.ErrorMessage)
+		err = operr.FromCode(resp.ErrorCode, resp.ErrorMessage)
 	}
 	if err != nil {
-		return nil, fault.Wrap("list reassignments", err)
+		return nil, operr.Wrap("list reassignments", err)
 	}
 	out := map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse{}
 	for _, t := range resp.Topics {
@@ -157,14 +157,14 @@ func electLeaders(ctx context.Context, c ops.Client, how kadm.ElectLeadersHow, s
 	}
 	results := map[ops.TopicPartition]error{}
 	set.Each(func(topic string, p int32) {
-		results[ops.TopicPartition{Topic: topic, Partition: p}] = fault.ErrNoResult
+		results[ops.TopicPartition{Topic: topic, Partition: p}] = operr.ErrNoResult
 	})
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			results[ops.TopicPartition{Topic: t.Topic, Partition: p.Partition}] = fault.FromCode(p.ErrorCode, p.ErrorMessage)
+			results[ops.TopicPartition{Topic: t.Topic, Partition: p.Partition}] = operr.FromCode(p.ErrorCode, p.ErrorMessage)
 		}
 	}
-	return results, fault.FromCode(resp.ErrorCode, nil)
+	return results, operr.FromCode(resp.ErrorCode, nil)
 }
 
 // ElectionNotNeeded returns the test for partitions that an election would leave as they are.
@@ -188,7 +188,7 @@ func ChosenPartitions(ctx context.Context, c ops.Client, only map[string][]int32
 	for topic, wanted := range only {
 		for _, w := range wanted {
 			if !slices.ContainsFunc(rows, func(p PartitionRow) bool { return p.Topic == topic && p.Partition == w }) {
-				return nil, &fault.Error{Kind: fault.NotFound, Text: fmt.Sprintf("topic %s has no partition %d", topic, w)}
+				return nil, &operr.Error{Kind: operr.NotFound, Text: fmt.Sprintf("topic %s has no partition %d", topic, w)}
 			}
 		}
 	}

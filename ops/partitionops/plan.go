@@ -31,7 +31,7 @@ type Plan struct {
 	Reassignments []PartitionReassignment
 	Running       int // how many of the moves are running already
 	Replaced      int // how many replace a running move that has another target
-	private.RebalancePlan
+	kctlmsg.RebalancePlan
 	DirMoves []DirMove // only in a rebalance; the totals do not count them
 }
 
@@ -42,11 +42,11 @@ func PlanRebalance(ctx context.Context, c ops.Client) (Plan, error) {
 	if err != nil {
 		return Plan{}, err
 	}
-	r.Goal = planner.GoalEvenLoad
+	r.Goal = placement.GoalEvenLoad
 	listed := map[int32]bool{}
 	for _, b := range r.Brokers {
 		listed[b.ID] = true
-		if b.Role != planner.RoleOpen {
+		if b.Role != placement.RoleOpen {
 			c.Warn("broker %d is down or draining, so it keeps its current replicas and is assigned no new ones", b.ID)
 		}
 	}
@@ -81,10 +81,10 @@ func PlanReassign(ctx context.Context, c ops.Client, want Placement) (Plan, erro
 		return Plan{}, err
 	}
 	for _, id := range want.To {
-		r.Goal = planner.GoalSpreadTopics
-		if !slices.ContainsFunc(r.Brokers, func(b planner.Broker) bool { return b.ID == id && b.Role == planner.RoleOpen }) {
-			return Plan{}, &fault.Error{
-				Kind: fault.NotFound, Text: fmt.Sprintf("broker %d is not a live broker that can accept replicas", id),
+		r.Goal = placement.GoalSpreadTopics
+		if !slices.ContainsFunc(r.Brokers, func(b placement.Broker) bool { return b.ID == id && b.Role == placement.RoleOpen }) {
+			return Plan{}, &operr.Error{
+				Kind: operr.NotFound, Text: fmt.Sprintf("broker %d is not a live broker that can accept replicas", id),
 			}
 		}
 	}
@@ -97,14 +97,14 @@ func PlanReassign(ctx context.Context, c ops.Client, want Placement) (Plan, erro
 		_, ok := chosen[row.TopicPartition]
 		r.Partitions[i].Fixed, r.Partitions[i].ReplicationFactor = !ok, want.Factor
 		for _, id := range row.Replicas {
-			if !slices.ContainsFunc(r.Brokers, func(b planner.Broker) bool { return b.ID == id }) {
-				r.Brokers = append(r.Brokers, planner.Broker{ID: id, Unavailable: true})
+			if !slices.ContainsFunc(r.Brokers, func(b placement.Broker) bool { return b.ID == id }) {
+				r.Brokers = append(r.Brokers, placement.Broker{ID: id, Unavailable: true})
 			}
 		}
 	}
 	for _, id := range want.AwayFrom {
-		if !slices.ContainsFunc(r.Brokers, func(b planner.Broker) bool { return b.ID == id }) {
-			return Plan{}, &fault.Error{Kind: fault.NotFound, Text: fmt.Sprintf("the cluster has no broker %d", id)}
+		if !slices.ContainsFunc(r.Brokers, func(b placement.Broker) bool { return b.ID == id }) {
+			return Plan{}, &operr.Error{Kind: operr.NotFound, Text: fmt.Sprintf("the cluster has no broker %d", id)}
 		}
 	}
 	live, err := LiveBrokers(ctx, c)
@@ -113,8 +113,8 @@ func PlanReassign(ctx context.Context, c ops.Client, want Placement) (Plan, erro
 	}
 	for i, b := range r.Brokers {
 		if len(want.To) > 0 && !slices.Contains(want.To, b.ID) || slices.Contains(want.AwayFrom, b.ID) ||
-			!slices.ContainsFunc(live, func(l planner.Broker) bool { return l.ID == b.ID }) {
-			r.Brokers[i].Role = planner.RoleLeaving
+			!slices.ContainsFunc(live, func(l placement.Broker) bool { return l.ID == b.ID }) {
+			r.Brokers[i].Role = placement.RoleLeaving
 		}
 	}
 	return makePlan(rows, r, func(i int) bool { return !r.Partitions[i].Fixed })
@@ -122,11 +122,11 @@ func PlanReassign(ctx context.Context, c ops.Client, want Placement) (Plan, erro
 
 // makePlan runs the planner and converts its result into moves. The rows must be in the order of
 // the request's partitions.
-func makePlan(rows []PartitionRow, r planner.Request, chosen func(row int) bool) (Plan, error) {
-	planned, err := planner.NewPlan(r)
-	if _, ok := errors.AsType[*planner.TooFewBrokersError](err); ok {
-		err = &fault.Error{
-			Kind: fault.Precondition, Text: err.Error(),
+func makePlan(rows []PartitionRow, r placement.Request, chosen func(row int) bool) (Plan, error) {
+	planned, err := placement.NewPlan(r)
+	if _, ok := errors.AsType[*placement.TooFewBrokersError](err); ok {
+		err = &operr.Error{
+			Kind: operr.Precondition, Text: err.Error(),
 			Advice: "include more brokers in the plan, or lower the replication factor with -r",
 		}
 	}
@@ -161,7 +161,7 @@ func AppendReassignment(reassignments []PartitionReassignment, r PartitionRow, t
 }
 
 // DescribePlan says how much a plan copies, and how long that takes at the given rate.
-func DescribePlan(p private.RebalancePlan, rate EffectiveThrottle) string {
+func DescribePlan(p kctlmsg.RebalancePlan, rate EffectiveThrottle) string {
 	text := fmt.Sprintf("%s to change, %s to copy in %s", humanize.Count(p.Partitions, "partition"),
 		humanize.Size(p.Bytes), humanize.Count(p.Replicas, "replica"))
 	switch throttle := cmp.Or(rate.Lower, rate.Requested); {
@@ -173,7 +173,7 @@ func DescribePlan(p private.RebalancePlan, rate EffectiveThrottle) string {
 			"all of them",
 			humanize.Size(throttle))
 	default:
-		d, ends := planner.EstimateDuration(p, throttle)
+		d, ends := placement.EstimateDuration(p, throttle)
 		text += fmt.Sprintf(": about %s at %s/s", humanize.Duration(max(d, time.Second)), humanize.Size(throttle))
 		if !ends {
 			text += ", but only if producers slow down: their recent write rate is too high for this throttle"

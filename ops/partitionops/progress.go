@@ -54,7 +54,7 @@ func readConditions(ctx context.Context, c ops.Client, reassignments []Partition
 	topics, _ := c.Topics(ctx, nil, true)
 	now.rows = RowsByPartition(PartitionsIn(topics))
 	now.live, _ = c.Brokers(ctx)
-	inputs, err := ops.DescribeBalance(ctx, c, private.BalanceRequest{Inputs: true})
+	inputs, err := ops.DescribeBalance(ctx, c, kctlmsg.BalanceRequest{Inputs: true})
 	for _, b := range inputs.Unavailable {
 		now.away = append(now.away, b.ID)
 	}

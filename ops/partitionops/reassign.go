@@ -32,7 +32,7 @@ func CancelReassignments(ctx context.Context, c ops.Client, reassignments []Part
 			reassignments[i].To = m.From
 		}
 	}
-	return fault.Join(err, waitForReplicas(ctx, c, reassignments, "cancelled"))
+	return operr.Join(err, waitForReplicas(ctx, c, reassignments, "cancelled"))
 }
 
 func alterReplicas(ctx context.Context, c ops.Client, reassignments []PartitionReassignment, success string,
@@ -49,18 +49,18 @@ func alterReplicas(ctx context.Context, c ops.Client, reassignments []PartitionR
 		}
 		resp, err := c.Admin.AlterPartitionAssignments(ctx, req)
 		if err != nil {
-			return fault.Join(append(errs, err)...)
+			return operr.Join(append(errs, err)...)
 		}
 		for i, m := range some {
 			r, ok := resp[m.Topic][m.Partition]
-			err := fault.ItemError(ok, fault.WithMessage(r.Err, r.ErrMessage), nil)
+			err := operr.ItemError(ok, operr.WithMessage(r.Err, r.ErrMessage), nil)
 			if err == nil {
 				some[i].Status = success
 			}
-			errs = append(errs, fault.Wrap(m.String(), err))
+			errs = append(errs, operr.Wrap(m.String(), err))
 		}
 	}
-	return fault.Join(errs...)
+	return operr.Join(errs...)
 }
 
 // WaitForReassignments waits until every move that has not failed has its new replicas, and updates the
@@ -72,23 +72,23 @@ func WaitForReassignments(ctx context.Context, c ops.Client, reassignments []Par
 		rows, err := PartitionRows(ctx, c, nil, true)
 		if err == nil {
 			left = w.update(RowsByPartition(rows), time.Now())
-		} else if fault.IsDenied(err) {
+		} else if operr.IsDenied(err) {
 			return err // other errors are retried: a long move outlives controllers and connections
 		}
 		if left == 0 {
-			return fault.Join(append(w.errs, waitForReplicas(ctx, c, reassignments, "done"))...)
+			return operr.Join(append(w.errs, waitForReplicas(ctx, c, reassignments, "done"))...)
 		}
 		if err != nil && time.Since(lastWarning) > 10*time.Second {
 			lastWarning = time.Now()
-			c.Warn("%s", fault.Text(err))
+			c.Warn("%s", operr.Text(err))
 		}
 		progress(left)
-		if !tick.Sleep(ctx.Done(), 200*time.Millisecond) {
+		if !timeutil.Sleep(ctx.Done(), 200*time.Millisecond) {
 			if errors.Is(ctx.Err(), context.Canceled) {
 				return ctx.Err()
 			}
-			late := &fault.Error{
-				Kind: fault.Timeout,
+			late := &operr.Error{
+				Kind: operr.Timeout,
 				Text: fmt.Sprintf("%d of %d partitions are still being reassigned after %s; the reassignments "+
 					"continue in the background",
 					left, len(reassignments), c.Timeout),
@@ -98,7 +98,7 @@ func WaitForReassignments(ctx context.Context, c ops.Client, reassignments []Par
 			if len(stalled) > 0 {
 				late.Text, late.Advice = late.Text+", but "+withoutLeader(stalled), leaderAdvice
 			}
-			return fault.Join(append(w.errs, late)...)
+			return operr.Join(append(w.errs, late)...)
 		}
 	}
 }
@@ -135,8 +135,8 @@ func (w *reassignmentWatch) update(rows map[ops.TopicPartition]PartitionRow, now
 			left++
 		default:
 			m.Status = "failed"
-			w.errs = append(w.errs, &fault.Error{
-				Kind: fault.Conflict,
+			w.errs = append(w.errs, &operr.Error{
+				Kind: operr.Conflict,
 				Text: fmt.Sprintf("%s: the reassignment to %s was cancelled or replaced; current replicas: %s",
 					m, humanize.IDs(m.To),
 					cmp.Or(humanize.IDs(r.Replicas), "none")),

@@ -31,16 +31,16 @@ func TestReassignmentCancelledElsewhereIsNotDone(t *testing.T) {
 
 func TestEstimateUsesTheThrottleThatWillApply(t *testing.T) {
 	running := []PartitionReassignment{{Topic: "a"}}
-	plan := private.RebalancePlan{Partitions: 1, Replicas: 1, Bytes: 10 << 20, Brokers: []private.BrokerPlan{{In: 10 << 20}}}
+	plan := kctlmsg.RebalancePlan{Partitions: 1, Replicas: 1, Bytes: 10 << 20, Brokers: []kctlmsg.BrokerPlan{{In: 10 << 20}}}
 	for _, c := range []struct {
-		throttles []private.ReassignmentThrottle
+		throttles []kctlmsg.ReassignmentThrottle
 		own       bool
 		want      string
 	}{
-		{[]private.ReassignmentThrottle{{Topic: "a", BytesPerSecond: 1 << 20}}, false, "about 10s at 1.0 MiB/s. This estimate uses the throttle of a running reassignment"},
-		{[]private.ReassignmentThrottle{{Topic: "a", BytesPerSecond: 1 << 20}}, true, "about 2s at 5.0 MiB/s"},
-		{[]private.ReassignmentThrottle{{Topic: "a", BytesPerSecond: 9 << 20}}, false, "about 2s at 5.0 MiB/s"},
-		{[]private.ReassignmentThrottle{}, false, "about 2s at 5.0 MiB/s"},
+		{[]kctlmsg.ReassignmentThrottle{{Topic: "a", BytesPerSecond: 1 << 20}}, false, "about 10s at 1.0 MiB/s. This estimate uses the throttle of a running reassignment"},
+		{[]kctlmsg.ReassignmentThrottle{{Topic: "a", BytesPerSecond: 1 << 20}}, true, "about 2s at 5.0 MiB/s"},
+		{[]kctlmsg.ReassignmentThrottle{{Topic: "a", BytesPerSecond: 9 << 20}}, false, "about 2s at 5.0 MiB/s"},
+		{[]kctlmsg.ReassignmentThrottle{}, false, "about 2s at 5.0 MiB/s"},
 		{nil, false, "replica, at 5.0 MiB/s or less"},
 		{nil, true, "about 2s at 5.0 MiB/s"},
 	} {
@@ -58,9 +58,9 @@ func TestPlanForAPartitionThatIsBeingReassigned(t *testing.T) {
 	for to, want := range map[int32]string{
 		1: "0 running, 1 replaced, 0 bytes", 2: "1 running, 0 replaced, 0 bytes", 3: "0 running, 1 replaced, 100 bytes",
 	} {
-		r := planner.Request{
-			Brokers:    []planner.Broker{{ID: 2, Role: planner.RoleLeaving}, {ID: to, Role: planner.RoleOpen}},
-			Partitions: []planner.Partition{{Replicas: row.Target(), Removing: row.Removing, Bytes: 100}},
+		r := placement.Request{
+			Brokers:    []placement.Broker{{ID: 2, Role: placement.RoleLeaving}, {ID: to, Role: placement.RoleOpen}},
+			Partitions: []placement.Partition{{Replicas: row.Target(), Removing: row.Removing, Bytes: 100}},
 		}
 		if to == 2 {
 			r.Brokers = r.Brokers[1:]

@@ -32,7 +32,7 @@ type ReassignmentSpec struct {
 
 func (f ReassignmentFile) Plan() ReassignmentSpec {
 	out := ReassignmentSpec{Replicas: map[ops.TopicPartition][]int32{}, Dirs: map[PartitionReplica]string{}}
-	wrong := func(format string, args ...any) { out.Errors = append(out.Errors, fault.Invalidf(format, args...)) }
+	wrong := func(format string, args ...any) { out.Errors = append(out.Errors, operr.Invalidf(format, args...)) }
 	if len(f.Partitions) == 0 {
 		wrong("the plan contains no partitions")
 	}
@@ -88,11 +88,11 @@ func CheckPlan(ctx context.Context, c ops.Client, plan ReassignmentSpec) ([]Part
 		}
 		for _, b := range slices.Compact(Without(plan.Replicas[tp], brokers)) {
 			text := fmt.Sprintf("%s: Unknown broker id %d", tp, b)
-			errs = append(errs, &fault.Error{Kind: fault.NotFound, Text: text})
+			errs = append(errs, &operr.Error{Kind: operr.NotFound, Text: text})
 		}
 		rows = append(rows, r)
 	}
-	return rows, fault.Join(errs...)
+	return rows, operr.Join(errs...)
 }
 
 // PartitionReplica is a replica of a partition.

@@ -36,8 +36,8 @@ func ThrottleChange(ctx context.Context, c ops.Client, throttle int64) ([]Partit
 	reassignments, err := RunningReassignments(ctx, c, nil)
 	reassignments = slices.DeleteFunc(reassignments, func(m PartitionReassignment) bool { return len(m.AddedBrokers()) == 0 })
 	if err == nil && len(reassignments) == 0 {
-		err = &fault.Error{
-			Kind: fault.Precondition, Text: "no reassignment is copying data; a throttle applies only to " +
+		err = &operr.Error{
+			Kind: operr.Precondition, Text: "no reassignment is copying data; a throttle applies only to " +
 				"reassignments in progress, and ends with them",
 			Advice: "to start a reassignment, also specify the partitions and their target",
 		}
@@ -71,7 +71,7 @@ func ThrottleResult(reassignments []PartitionReassignment, throttle int64) strin
 
 // throttlesInEffect returns the lowest throttle that applies to each move, as for ThrottleText. own
 // are the throttles that belong to running moves.
-func throttlesInEffect(ctx context.Context, c ops.Client, reassignments []PartitionReassignment, own []private.ReassignmentThrottle,
+func throttlesInEffect(ctx context.Context, c ops.Client, reassignments []PartitionReassignment, own []kctlmsg.ReassignmentThrottle,
 	now conditions,
 ) map[ops.TopicPartition]int64 {
 	var shared int64 = unlimited

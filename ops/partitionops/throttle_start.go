@@ -18,8 +18,8 @@ import (
 )
 
 // ErrNoThrottle refuses a throttle on Apache Kafka.
-var ErrNoThrottle error = &fault.Error{
-	Kind: fault.Precondition, Text: "nothing was moved: this throttle requires Karst brokers",
+var ErrNoThrottle error = &operr.Error{
+	Kind: operr.Precondition, Text: "nothing was moved: this throttle requires Karst brokers",
 	Advice: "use `kctl kafka-reassign-partitions --execute --throttle` instead, which works on any cluster",
 }
 
@@ -30,9 +30,9 @@ func ParseThrottle(text string) (int64, error) {
 		return 0, nil
 	}
 	rate, _, ok := humanize.ParseSize(strings.TrimSuffix(text, "/s"))
-	if !ok || rate < private.MinThrottle {
-		return 0, &fault.Error{
-			Kind: fault.Invalid, Text: fmt.Sprintf("invalid throttle %q: expected a rate of at least 1KiB/s, such as "+
+	if !ok || rate < kctlmsg.MinThrottle {
+		return 0, &operr.Error{
+			Kind: operr.Invalid, Text: fmt.Sprintf("invalid throttle %q: expected a rate of at least 1KiB/s, such as "+
 				"50MiB/s", text),
 		}
 	}
@@ -66,11 +66,11 @@ func EffectiveThrottleOf(ctx context.Context, c ops.Client, throttle int64, own 
 	if err != nil || len(running) == 0 {
 		return EffectiveThrottle{Requested: throttle, Unknown: err != nil}
 	}
-	inputs, _ := ops.DescribeBalance(ctx, c, private.BalanceRequest{Inputs: true}) // a failure leaves them unknown
+	inputs, _ := ops.DescribeBalance(ctx, c, kctlmsg.BalanceRequest{Inputs: true}) // a failure leaves them unknown
 	return effectiveThrottle(running, inputs.Throttles, throttle, own)
 }
 
-func effectiveThrottle(running []PartitionReassignment, throttles []private.ReassignmentThrottle, asked int64, own func(PartitionReassignment) bool) EffectiveThrottle {
+func effectiveThrottle(running []PartitionReassignment, throttles []kctlmsg.ReassignmentThrottle, asked int64, own func(PartitionReassignment) bool) EffectiveThrottle {
 	rate, replaced := EffectiveThrottle{Requested: asked}, map[ops.TopicPartition]bool{}
 	for _, m := range running {
 		if own(m) {
@@ -96,29 +96,29 @@ func StartThrottled(ctx context.Context, c ops.Client, reassignments []Partition
 	for i := range reassignments {
 		reassignments[i].Status = "failed"
 	}
-	b, err := c.BrokerSupporting(ctx, private.StartReassignmentsKey, ErrNoThrottle)
+	b, err := c.BrokerSupporting(ctx, kctlmsg.StartReassignmentsKey, ErrNoThrottle)
 	if err != nil {
 		return err
 	}
-	const perRequest = 2000 // a broker must start these moves within private.Timeout
+	const perRequest = 2000 // a broker must start these moves within kctlmsg.Timeout
 	var errs []error
 	for part := range slices.Chunk(reassignments, perRequest) {
-		q := private.ReassignRequest{Throttle: throttle}
+		q := kctlmsg.ReassignRequest{Throttle: throttle}
 		for _, m := range part {
-			q.Reassignments = append(q.Reassignments, private.Reassignment{Topic: m.Topic, Partition: m.Partition, To: m.To})
+			q.Reassignments = append(q.Reassignments, kctlmsg.Reassignment{Topic: m.Topic, Partition: m.Partition, To: m.To})
 		}
-		a, err := private.StartReassignments.Call(ctx, b, q)
-		if err = cmp.Or(err, fault.FromCode(a.Code, &a.Reason)); err != nil {
-			return fault.Join(append(errs, err)...)
+		a, err := kctlmsg.StartReassignments.Call(ctx, b, q)
+		if err = cmp.Or(err, operr.FromCode(a.Code, &a.Reason)); err != nil {
+			return operr.Join(append(errs, err)...)
 		}
 		for i, f := range a.Reassignments[:min(len(a.Reassignments), len(part))] {
 			if f.Code == 0 {
 				part[i].Status = "started"
 			}
-			errs = append(errs, fault.Wrap(part[i].String(), fault.FromCode(f.Code, &f.Reason)))
+			errs = append(errs, operr.Wrap(part[i].String(), operr.FromCode(f.Code, &f.Reason)))
 		}
 	}
-	return fault.Join(errs...)
+	return operr.Join(errs...)
 }
 
 // ElectPreferredLeaders elects the preferred leaders of moved partitions, and returns the number of partitions

@@ -32,7 +32,7 @@ func testCodec() (c *Codec, calls *int) {
 	all := append(recordtest.Examples(),
 		recordtest.Example{Schema: `"string"`}, recordtest.Example{Schema: `["null","long"]`})
 	calls = new(int)
-	return NewCodec(schemaops.NewWithTransport(func(_ context.Context, q private.SchemaRequest) (private.SchemaResponse, error) {
+	return NewCodec(schemaops.NewWithTransport(func(_ context.Context, q kctlmsg.SchemaRequest) (kctlmsg.SchemaResponse, error) {
 		*calls++
 		id := 0
 		for _, form := range []string{
@@ -41,13 +41,13 @@ func testCodec() (c *Codec, calls *int) {
 			_, _ = fmt.Sscanf(strings.Replace(q.URI, "latest", "1", 1), form, &id) // at most one fits
 		}
 		if id == idDown {
-			return private.SchemaResponse{Status: 500, Body: []byte(`{"error_code":50003,"message":"no leader"}`)}, nil
+			return kctlmsg.SchemaResponse{Status: 500, Body: []byte(`{"error_code":50003,"message":"no leader"}`)}, nil
 		}
 		if id < 1 || id > len(all) {
-			return private.SchemaResponse{Status: 404, Body: []byte(`{"error_code":40403,"message":"not found"}`)}, nil
+			return kctlmsg.SchemaResponse{Status: 404, Body: []byte(`{"error_code":40403,"message":"not found"}`)}, nil
 		}
 		body, err := json.Marshal(map[string]any{"id": id, "schemaType": all[id-1].Type, "schema": all[id-1].Schema})
-		return private.SchemaResponse{Status: 200, Body: body}, err
+		return kctlmsg.SchemaResponse{Status: 200, Body: body}, err
 	})), calls
 }
 
@@ -144,14 +144,14 @@ func TestEncoderErrorsReportTheCause(t *testing.T) {
 		if err == nil {
 			_, err = e.ParseJSON(t.Context(), []byte(x.line))
 		}
-		if err == nil || !strings.Contains(err.Error(), x.want) || kindOf(err) != fault.Invalid {
+		if err == nil || !strings.Contains(err.Error(), x.want) || kindOf(err) != operr.Invalid {
 			t.Errorf("%+v, %s: %v, want %s", x.choice, x.line, err, x.want)
 		}
 	}
 }
 
-func kindOf(err error) fault.Kind {
-	f, ok := errors.AsType[*fault.Error](err)
+func kindOf(err error) operr.Kind {
+	f, ok := errors.AsType[*operr.Error](err)
 	if !ok {
 		return 0
 	}

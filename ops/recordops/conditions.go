@@ -44,7 +44,7 @@ func ParseConditions(text string, now time.Time) (all []Condition, err error) {
 		all = append(all, c)
 		joint, _, after := cutWord(strings.TrimSpace(rest), " ")
 		if rest != "" && (!strings.EqualFold(joint, "and") || after == "") {
-			return nil, fault.Invalidf(`unexpected %.60q after a condition: expected "and" followed by another `+
+			return nil, operr.Invalidf(`unexpected %.60q after a condition: expected "and" followed by another `+
 				`condition; quote values that contain spaces`, rest)
 		}
 		rest = strings.TrimSpace(after)
@@ -61,16 +61,16 @@ func cutCondition(text string, now time.Time) (c Condition, rest string, err err
 	c.operator = rest[:len(rest)-len(after)]
 	constant, quoted, rest := cutWord(strings.TrimSpace(after), " ")
 	if !slices.Contains([]string{"=", "==", "!=", "<", "<=", ">", ">=", "~"}, c.operator) || constant == "" && !quoted {
-		return c, "", fault.Invalidf("invalid condition %.60q: expected %s", text, ConditionGrammar)
+		return c, "", operr.Invalidf("invalid condition %.60q: expected %s", text, ConditionGrammar)
 	}
 	if !quoted && constant[0] == '\'' {
-		return c, "", fault.Invalidf("invalid condition %.60q: put the value in double quotes, not single quotes", text)
+		return c, "", operr.Invalidf("invalid condition %.60q: put the value in double quotes, not single quotes", text)
 	}
 	c.constant = []byte(constant)
 	c.numeric = !quoted && isNumber(c.constant)
-	c.time, c.timeErr = timetext.Time(constant, now)
-	if timetext.MayBeSecondsOrYear(constant) {
-		c.timeErr = fmt.Errorf(timetext.WrongUnitWarning, constant)
+	c.time, c.timeErr = timeparse.Time(constant, now)
+	if timeparse.MayBeSecondsOrYear(constant) {
+		c.timeErr = fmt.Errorf(timeparse.WrongUnitWarning, constant)
 	}
 	c.isTime = c.timeErr == nil && strings.Trim(strings.TrimLeft(constant, "+-"), "0123456789.") != ""
 	c.duration, c.isDuration = parseDuration(constant)
@@ -81,7 +81,7 @@ func cutCondition(text string, now time.Time) (c Condition, rest string, err err
 // such a value in a record, it is read as UTC.
 func (c *Condition) TimeWithoutZone() (text string, ok bool) {
 	text = string(c.constant)
-	return text, c.isTime && timetext.HasNoZone(text) && strings.Contains(text, ":")
+	return text, c.isTime && timeparse.HasNoZone(text) && strings.Contains(text, ":")
 }
 
 // isRange reports whether the operator is one of <, <=, > and >=.
@@ -203,7 +203,7 @@ func parseTime(text []byte) (t time.Time, ok bool) {
 	if t.UnmarshalText(text) == nil {
 		return t, true
 	}
-	t, err := timetext.Date(string(text))
+	t, err := timeparse.Date(string(text))
 	return t, err == nil
 }
 
@@ -214,15 +214,15 @@ func parseDuration(text string) (d time.Duration, ok bool) {
 	var err error
 	switch {
 	case strings.HasPrefix(size, "P"):
-		d, err = timetext.ISODuration(size)
+		d, err = timeparse.ISODuration(size)
 	case size == "" || size[0]-'0' > 9 || strings.Trim(size, "0123456789. ") == "":
 		return 0, false
 	case strings.Contains(size, ":"):
 		var t time.Time
-		t, err = timetext.Date("1970-01-01 " + size)
+		t, err = timeparse.Date("1970-01-01 " + size)
 		d = t.Sub(time.Unix(0, 0))
 	default:
-		d, err = timetext.Duration(size)
+		d, err = timeparse.Duration(size)
 	}
 	if negative {
 		d = -d

@@ -94,10 +94,10 @@ func (o *OriginalReader) Complete(ctx context.Context, l DeadLetter) error {
 	r, why := l.record, ""
 	place := fmt.Sprintf("offset %d of partition %d of %s", l.offset, l.partition, l.Topic)
 	switch {
-	case fault.IsDenied(err):
+	case operr.IsDenied(err):
 		why = "cannot be read without the Read permission"
 	case err != nil:
-		return fault.Wrap("reading "+place, err)
+		return operr.Wrap("reading "+place, err)
 	case found == nil:
 		why = "is no longer in the log, or is corrupt"
 	case isBare(found):

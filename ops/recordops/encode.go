@@ -54,10 +54,10 @@ type Encoder struct {
 func (c *Codec) Encoder(ctx context.Context, topic string, choice SchemaChoice) (e *Encoder, err error) {
 	e = &Encoder{codec: c, topic: topic, idContext: choice.Context}
 	if e.key, err = e.lookUpChosenSchema(ctx, keyPart, choice.Key, choice.KeyMessage); err != nil {
-		return nil, fault.Wrap("key schema", err)
+		return nil, operr.Wrap("key schema", err)
 	}
 	if e.value, err = e.lookUpChosenSchema(ctx, valuePart, choice.Value, choice.Message); err != nil {
-		return nil, fault.Wrap("value schema", err)
+		return nil, operr.Wrap("value schema", err)
 	}
 	e.key.standard, e.value.standard = choice.Standard, choice.Standard
 	e.key.proxyKey = choice.ProxyKey
@@ -69,16 +69,16 @@ func (e *Encoder) lookUpChosenSchema(ctx context.Context, p recordPart, choice, 
 	n, notNumber := strconv.ParseUint(digits, 10, 31)
 	switch plain := e.codec.unframed(p); {
 	case plain != nil && choice != "":
-		return t, fault.Invalidf("cannot be combined with plain Protobuf, which has no schema id")
+		return t, operr.Invalidf("cannot be combined with plain Protobuf, which has no schema id")
 	case plain != nil:
 		return plain.by, nil
 	case choice == "" && message == "":
 		return t, nil
 	case choice == "":
-		return t, fault.Invalidf("a Protobuf message type is specified without a schema; also specify the schema (%s)",
+		return t, operr.Invalidf("a Protobuf message type is specified without a schema; also specify the schema (%s)",
 			SchemaChoiceGrammar)
 	case choice != "latest" && (notNumber != nil || n == 0 && !byID):
-		return t, fault.Invalidf("invalid schema %.40q: expected %s", choice, SchemaChoiceGrammar)
+		return t, operr.Invalidf("invalid schema %.40q: expected %s", choice, SchemaChoiceGrammar)
 	case byID && e.idContext != "":
 		parsed, err := e.codec.registry.ParsedFrame(ctx, schema.Frame{ID: int32(n)}, e.idContext)
 		if err != nil {
@@ -96,7 +96,7 @@ func (e *Encoder) lookUpChosenSchema(ctx context.Context, p recordPart, choice, 
 	}
 	t.message, t.schema = message, e.withPatterns(t.schema)
 	if err == nil && message != "" && t.schema.Type() != schema.Protobuf {
-		return t, fault.Invalidf("a message type applies only to Protobuf, but schema id %d is %s", t.id, t.schema.Type())
+		return t, operr.Invalidf("a message type applies only to Protobuf, but schema id %d is %s", t.id, t.schema.Type())
 	}
 	return t, err
 }
@@ -113,7 +113,7 @@ func (e *Encoder) withPatterns(s schema.Schema) schema.Schema {
 func (e *Encoder) CheckType(want schema.Type) error {
 	for _, t := range []schemaTarget{e.key, e.value} {
 		if t.schema != nil && t.schema.Type() != want {
-			return fault.Invalidf("schema id %d is %s, but the request specifies %s", t.id, t.schema.Type(), want)
+			return operr.Invalidf("schema id %d is %s, but the request specifies %s", t.id, t.schema.Type(), want)
 		}
 	}
 	return nil
@@ -126,17 +126,17 @@ func (e *Encoder) EncodedKey() bool { return e.key.schema != nil || e.namedKeySc
 func (e *Encoder) EncodesValues() bool { return e.value.schema != nil }
 
 // Encode replaces the JSON in a record's key and value where a schema is chosen. Null stays null.
-// The error is fault.Invalid, and names the field.
+// The error is operr.Invalid, and names the field.
 func (e *Encoder) Encode(r *kgo.Record) (err error) {
 	if e.key.schema != nil && r.Key != nil {
 		if r.Key, err = e.encodeWithReservation(e.key.encodeKey, r.Key); err != nil {
-			return fault.Wrap("key", err)
+			return operr.Wrap("key", err)
 		}
 		keyPart.dropHeader(r)
 	}
 	if e.value.schema != nil && r.Value != nil {
 		if r.Value, err = e.encodeWithReservation(e.value.encode, r.Value); err != nil {
-			return fault.Wrap("value", err)
+			return operr.Wrap("value", err)
 		}
 		valuePart.dropHeader(r)
 	}
@@ -151,7 +151,7 @@ func (e *Encoder) encodeWithReservation(encode func([]byte) ([]byte, error), doc
 	}
 	need, err := schema.CheckValueCount(doc)
 	if err != nil {
-		return nil, fault.Invalidf("%s", err)
+		return nil, operr.Invalidf("%s", err)
 	}
 	reservation, err := e.codec.Reserve(need)
 	if err != nil {
@@ -178,7 +178,7 @@ func (t schemaTarget) encode(doc []byte) (_ []byte, err error) {
 	}
 	switch {
 	case err != nil:
-		return nil, fault.Invalidf("%s", err)
+		return nil, operr.Invalidf("%s", err)
 	case t.inHeader || t.unframed:
 		return append([]byte{}, payload.Bytes...), nil // empty is not null
 	}
@@ -235,22 +235,22 @@ func ParseJSON(line []byte) (*kgo.Record, error) {
 
 // ParseJSON reads a line of AppendJSON or AppendDecodedJSON. A key or value is encoded by the
 // chosen schema, else by the one that the line names. Partition is -1 if the line names none, and
-// Timestamp is zero likewise. Unless the registry fails, the error is fault.Invalid. The record may
+// Timestamp is zero likewise. Unless the registry fails, the error is operr.Invalid. The record may
 // share the line's memory.
 func (e *Encoder) ParseJSON(ctx context.Context, line []byte) (*kgo.Record, error) {
 	e.namedKeySchema = false
 	r, key, value, err := e.parseLine(line)
 	if err != nil {
-		return nil, &fault.Error{Kind: fault.Invalid, Err: err}
+		return nil, &operr.Error{Kind: operr.Invalid, Err: err}
 	}
 	if r.Key, err = e.bytesOf(ctx, r, keyPart, key); err != nil {
-		return nil, fault.Wrap("key", err)
+		return nil, operr.Wrap("key", err)
 	}
 	if value.json == nil && (r.Key != nil || e.DefaultKey) && !e.KeysOnly {
-		return nil, fault.Invalidf(`the value is missing; to write a tombstone, which deletes the key, use "value": null`)
+		return nil, operr.Invalidf(`the value is missing; to write a tombstone, which deletes the key, use "value": null`)
 	}
 	if r.Value, err = e.bytesOf(ctx, r, valuePart, value); err != nil {
-		return nil, fault.Wrap("value", err)
+		return nil, operr.Wrap("value", err)
 	}
 	return r, nil
 }
@@ -261,7 +261,7 @@ func (e *Encoder) bytesOf(ctx context.Context, r *kgo.Record, p recordPart, g in
 		t = e.key
 	}
 	if g.unframed && t.schema == nil {
-		return nil, fault.Invalidf("cannot convert the data back to Protobuf: it was decoded from a record without " +
+		return nil, operr.Invalidf("cannot convert the data back to Protobuf: it was decoded from a record without " +
 			"a schema id; specify --proto-file or --proto-subject, or copy the original bytes with " +
 			"`kctl consume --decode=false`")
 	}
@@ -269,7 +269,7 @@ func (e *Encoder) bytesOf(ctx context.Context, r *kgo.Record, p recordPart, g in
 	// tombstone.
 	if g.json == nil || g.failed || g.id == nil && (t.schema == nil || string(g.json) == "null") {
 		if data, err = bytesFromJSON(g.json); err != nil {
-			return nil, fault.Invalidf("%s", err)
+			return nil, operr.Invalidf("%s", err)
 		}
 		return data, nil
 	}
@@ -286,12 +286,12 @@ func (e *Encoder) bytesOf(ctx context.Context, r *kgo.Record, p recordPart, g in
 // a header takes precedence over the id.
 func (e *Encoder) schemaNamedByLine(ctx context.Context, r *kgo.Record, p recordPart, id int32) (t schemaTarget, err error) {
 	if e.codec == nil {
-		return t, fault.Invalidf("the record specifies schema id %d, but no schema registry is available", id)
+		return t, operr.Invalidf("the record specifies schema id %d, but no schema registry is available", id)
 	}
 	frame, header := schema.Frame{ID: id}, p.headerIn(r)
 	if len(header) > 0 {
 		if frame, err = schema.ParseFrame(header, nil); err != nil {
-			return t, fault.Invalidf("%s", err)
+			return t, operr.Invalidf("%s", err)
 		}
 	}
 	t, err = e.codec.schemaOfFrame(ctx, frame, p, e.topic)

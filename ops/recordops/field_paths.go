@@ -97,7 +97,7 @@ func cutPath(text string) (p Path, rest string, err error) {
 	for more := true; more; {
 		step, quoted, after := cutWord(rest, pathEnds+".[]")
 		if step == "" && !quoted {
-			return p, "", fault.Invalidf("%.60q does not start with a field; expected a field such as %s", text, PathGrammar)
+			return p, "", operr.Invalidf("%.60q does not start with a field; expected a field such as %s", text, PathGrammar)
 		}
 		if rest == text && !quoted && (step == ofKey || step == ofHeader) {
 			p.root = step

@@ -166,7 +166,7 @@ func (e *Encoder) parseLine(line []byte) (r *kgo.Record, key, value inputPart, e
 			return fmt.Errorf("unknown field %q: expected key, value, headers, partition or timestamp; to send each "+
 				"line as the value, use --input lines, or input=lines over HTTP", name)
 		}
-		return fault.Wrap(name, err)
+		return operr.Wrap(name, err)
 	})
 	return r, key, value, err
 }

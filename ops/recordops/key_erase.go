@@ -131,7 +131,7 @@ func (e *KeyEraser) Search(ctx context.Context) (more []*kgo.Record, warnings []
 		return nil, nil, nil // the topic contains only the copy
 	}
 	if err == nil && !mayRead(ctx, e.Client, e.Topic) {
-		err = fault.Wrap("it requires the Read permission", kerr.TopicAuthorizationFailed)
+		err = operr.Wrap("it requires the Read permission", kerr.TopicAuthorizationFailed)
 	}
 	s := e.newKeySearch(ctx)
 	if err == nil {
@@ -140,7 +140,7 @@ func (e *KeyEraser) Search(ctx context.Context) (more []*kgo.Record, warnings []
 	}
 	more, warnings, failure := s.outcome()
 	if err != nil {
-		return more, nil, fault.Wrap("records with these keys may remain, because the search of "+e.Topic+
+		return more, nil, operr.Wrap("records with these keys may remain, because the search of "+e.Topic+
 			" did not finish", err)
 	}
 	return more, warnings, failure
@@ -337,22 +337,22 @@ func (s *keySearch) outcome() (more []*kgo.Record, warnings []string, err error)
 	}
 	switch {
 	case s.cause != nil:
-		err = &fault.Error{
-			Kind: fault.Precondition,
+		err = &operr.Error{
+			Kind: operr.Precondition,
 			Text: fmt.Sprintf("records with these keys may remain, because the keys of %s could not be decoded: %s",
 				humanize.Count(s.undecoded, "record"), s.cause),
 			Advice: "specify the topic's schema registry with --registry, or the stored bytes with --key-enc hex",
 		}
 	case ambiguous != nil:
-		err = &fault.Error{
-			Kind: fault.Precondition,
+		err = &operr.Error{
+			Kind: operr.Precondition,
 			Text: "records remain, because stored keys of different types match " + listKeys(ambiguous),
 			Advice: "list the stored bytes with `kctl consume TOPIC --key KEY -o hex`, and specify them with " +
 				"--key-enc hex",
 		}
 	case missed != nil:
-		err = &fault.Error{
-			Kind:   fault.Precondition,
+		err = &operr.Error{
+			Kind:   operr.Precondition,
 			Text:   fmt.Sprintf("nothing was erased for %s: the topic has only %s", listKeys(missed), elsewhere),
 			Advice: "use --tombstone, and do not specify a partition",
 		}

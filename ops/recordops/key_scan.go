@@ -53,7 +53,7 @@ func mayRead(ctx context.Context, c ops.Client, topic string) bool {
 // run reads each log from its Start to its End. If one fails, it still reads the others.
 func (s *scan) run(ctx context.Context, logs []ops.PartitionLog) error {
 	errs := make([]error, len(logs))
-	tasks.Each(scanWorkers, len(logs), func(i int) { errs[i] = fault.Wrap(logs[i].String(), s.read(ctx, logs[i])) })
+	tasks.Each(scanWorkers, len(logs), func(i int) { errs[i] = operr.Wrap(logs[i].String(), s.read(ctx, logs[i])) })
 	return cmp.Or(errs...)
 }
 

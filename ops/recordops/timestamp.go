@@ -21,9 +21,9 @@ func RecordTime(text string) (time.Time, error) {
 	if ms, err := strconv.ParseInt(text, 10, 64); err == nil && ms < 0 {
 		return time.UnixMilli(ms), CheckTimestamp(text, time.UnixMilli(ms))
 	}
-	t, err := timetext.Time(text, time.Now())
+	t, err := timeparse.Time(text, time.Now())
 	if err != nil {
-		return t, fault.Invalidf("%s", err)
+		return t, operr.Invalidf("%s", err)
 	}
 	return t, CheckTimestamp(text, t)
 }

@@ -26,7 +26,7 @@ func LatestProtobuf(ctx context.Context, registry *schemaops.Client, subject str
 		return Protobuf{}, err
 	}
 	if t := parsed.Schema.Type(); t != schema.Protobuf {
-		return Protobuf{}, fault.Invalidf("the schema type of %s is %s, not PROTOBUF", subject, t)
+		return Protobuf{}, operr.Invalidf("the schema type of %s is %s, not PROTOBUF", subject, t)
 	}
 	return Protobuf{parsed.Version.ID, parsed.Schema}, nil
 }
@@ -38,7 +38,7 @@ func (p Protobuf) Messages() []string { return p.Schema.(schema.MultiMessage).Me
 func (p Protobuf) Message(name string) (*Unframed, error) {
 	s, path, err := p.Schema.(schema.MultiMessage).Message(name)
 	if err != nil {
-		return nil, fault.Invalidf("%s", err)
+		return nil, operr.Invalidf("%s", err)
 	}
 	by := schemaTarget{id: p.ID, schema: s, message: s.RecordName(path), unframed: true}
 	return &Unframed{by, path}, nil

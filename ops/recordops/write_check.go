@@ -59,7 +59,7 @@ func (w *WriteChecker) Check(ctx context.Context, c ops.Client) (warning string)
 	found, expected, err := w.search(ctx, c)
 	if err != nil {
 		warning = "the search of the other partitions did not finish, so they may still contain records with the " +
-			"same key: " + fault.Text(err)
+			"same key: " + operr.Text(err)
 	}
 	r := w.first
 	switch {

@@ -42,7 +42,7 @@ func (w *WriteChecker) CheckSettings(ctx context.Context, c ops.Client, began ti
 		if w.deletes {
 			open = "the topic is compacted, which tombstones require"
 		}
-		return []string{fmt.Sprintf("cannot determine whether %s: %s", open, fault.Text(err))}
+		return []string{fmt.Sprintf("cannot determine whether %s: %s", open, operr.Text(err))}
 	}
 	settings := map[string]string{}
 	for _, row := range rows {

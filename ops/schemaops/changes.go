@@ -51,8 +51,8 @@ func (c *Client) dryRunAdd(ctx context.Context, v state.Version, normalize bool)
 	case err != nil:
 		return v, false, err
 	case mode != needed:
-		return v, false, &fault.Error{
-			Kind: fault.Precondition, Text: fmt.Sprintf("%s is in %s mode, but this operation requires %s mode",
+		return v, false, &operr.Error{
+			Kind: operr.Precondition, Text: fmt.Sprintf("%s is in %s mode, but this operation requires %s mode",
 				v.Subject, mode, needed),
 		}
 	}
@@ -143,7 +143,7 @@ func (c *Client) checkEmpty(ctx context.Context, subject string) error {
 	if err != nil || len(names) == 0 || !isContext && !slices.Contains(names, subject) {
 		return err
 	}
-	return &fault.Error{
-		Kind: fault.Precondition, Text: "cannot set IMPORT mode because schemas already exist", Advice: "add --force",
+	return &operr.Error{
+		Kind: operr.Precondition, Text: "cannot set IMPORT mode because schemas already exist", Advice: "add --force",
 	}
 }

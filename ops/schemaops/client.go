@@ -22,8 +22,8 @@ import (
 	"github.com/karstlog/karst/schema/registry/state"
 )
 
-// Client is safe for concurrent use. A refusal is a *fault.Error of the right kind, or matches
-// fault.ErrDenied; Code returns the API's number.
+// Client is safe for concurrent use. A refusal is a *operr.Error of the right kind, or matches
+// operr.ErrDenied; Code returns the API's number.
 //
 // The subject "" stands for the whole registry in settings, and ":.name:" for a context.
 type Client struct {
@@ -52,7 +52,7 @@ func Code(err error) int {
 
 // call sends one call with a body, which may be nil, and decodes the answer.
 func call[A any](ctx context.Context, c *Client, method, uri string, body []byte) (resp A, err error) {
-	a, err := c.send(ctx, private.SchemaRequest{Method: method, URI: uri, Body: body})
+	a, err := c.send(ctx, kctlmsg.SchemaRequest{Method: method, URI: uri, Body: body})
 	if err != nil {
 		return resp, err
 	}
@@ -66,33 +66,33 @@ func call[A any](ctx context.Context, c *Client, method, uri string, body []byte
 	return resp, nil
 }
 
-func rejectionError(a private.SchemaResponse) error {
+func rejectionError(a kctlmsg.SchemaResponse) error {
 	e := &state.Error{}
 	if json.Unmarshal(a.Body, e) != nil || e.Code == 0 || e.Message == "" {
 		e.Code, e.Message = a.Status, fmt.Sprintf("the registry returned %d %s", a.Status, http.StatusText(a.Status))
 	}
-	f := &fault.Error{Err: e}
+	f := &operr.Error{Err: e}
 	switch {
 	case a.Status == http.StatusUnauthorized || a.Status == http.StatusForbidden:
 		f.Err = deniedError{e}
 	case e.Code == state.CodeSubjectNotDeleted || e.Code == state.CodeVersionNotDeleted ||
 		e.Code == state.CodeNotPermitted || e.Code == state.CodeReferenced || e.Code == state.CodeIncompatible:
-		f.Kind = fault.Precondition
+		f.Kind = operr.Precondition
 	case a.Status == http.StatusNotFound:
-		f.Kind = fault.NotFound
+		f.Kind = operr.NotFound
 	case a.Status/100 == 4:
-		f.Kind = fault.Invalid
+		f.Kind = operr.Invalid
 	case e.Code == state.CodeNoLeader:
-		f.Kind = fault.Timeout
+		f.Kind = operr.Timeout
 	}
 	return f
 }
 
-// deniedError is a refusal that matches fault.ErrDenied.
+// deniedError is a refusal that matches operr.ErrDenied.
 type deniedError struct{ cause *state.Error }
 
 func (d deniedError) Error() string   { return d.cause.Message }
-func (d deniedError) Unwrap() []error { return []error{d.cause, fault.ErrDenied} }
+func (d deniedError) Unwrap() []error { return []error{d.cause, operr.ErrDenied} }
 
 // escape encodes a subject for a URL's path. Proxies must not take a subject such as ".." for a
 // relative path.
@@ -280,15 +280,15 @@ func (c *Client) SetMode(ctx context.Context, subject string, mode state.Mode, f
 }
 
 // Topic describes the registry's topic. Only Karst's registry supports Topic and Own.
-func (c *Client) Topic(ctx context.Context) (private.RegistryTopic, error) {
-	return call[private.RegistryTopic](ctx, c, http.MethodGet, private.RegistryTopicPath, nil)
+func (c *Client) Topic(ctx context.Context) (kctlmsg.RegistryTopic, error) {
+	return call[kctlmsg.RegistryTopic](ctx, c, http.MethodGet, kctlmsg.RegistryTopicPath, nil)
 }
 
 // SetOwned makes the built-in registry the owner of its topic, or releases the topic if owned is false.
-func (c *Client) SetOwned(ctx context.Context, owned, dryRun bool) (private.RegistryTopic, error) {
+func (c *Client) SetOwned(ctx context.Context, owned, dryRun bool) (kctlmsg.RegistryTopic, error) {
 	method := http.MethodDelete
 	if owned {
 		method = http.MethodPost
 	}
-	return call[private.RegistryTopic](ctx, c, method, private.RegistryTopicPath+flag("dryRun", dryRun), nil)
+	return call[kctlmsg.RegistryTopic](ctx, c, method, kctlmsg.RegistryTopicPath+flag("dryRun", dryRun), nil)
 }

@@ -21,9 +21,9 @@ func newMemRegistry(versions map[versionKey]state.Version) memRegistry {
 	return memRegistry{state.View{State: s}}
 }
 
-func (s memRegistry) send(ctx context.Context, q private.SchemaRequest) (private.SchemaResponse, error) {
+func (s memRegistry) send(ctx context.Context, q kctlmsg.SchemaRequest) (kctlmsg.SchemaResponse, error) {
 	a := routes.Serve(ctx, s, routes.Call{Method: q.Method, URI: q.URI, Body: q.Body})
-	return private.SchemaResponse{Status: a.Status, Body: a.Body}, nil
+	return kctlmsg.SchemaResponse{Status: a.Status, Body: a.Body}, nil
 }
 
 func (s memRegistry) Read(_ context.Context, _ bool, query func(state.View) error) error {

@@ -32,7 +32,7 @@ func (s Source) read(ctx context.Context, timeout time.Duration, warn func(strin
 		Proxy: http.ProxyFromEnvironment, TLSClientConfig: s.TLS, MaxIdleConnsPerHost: readConcurrency,
 	}}
 	defer client.CloseIdleConnections()
-	found, err := NewWithTransport(func(ctx context.Context, q private.SchemaRequest) (private.SchemaResponse, error) {
+	found, err := NewWithTransport(func(ctx context.Context, q kctlmsg.SchemaRequest) (kctlmsg.SchemaResponse, error) {
 		return s.send(ctx, client, q)
 	}).withTimeout(timeout).readContents(ctx, nil)
 	if err != nil && s.Next != nil && ctx.Err() == nil && (Code(err) == 0 || isBusy(statusOf(err))) {
@@ -40,7 +40,7 @@ func (s Source) read(ctx context.Context, timeout time.Duration, warn func(strin
 		return s.Next.read(ctx, timeout, warn)
 	}
 	if err != nil {
-		return nil, &fault.Error{Text: "cannot read the registry at " + s.URL.Host, Err: err, Advice: sourceAdvice(err)}
+		return nil, &operr.Error{Text: "cannot read the registry at " + s.URL.Host, Err: err, Advice: sourceAdvice(err)}
 	}
 	return found, nil
 }
@@ -55,8 +55,8 @@ func (s Source) checkRedirect(next *http.Request, earlier []*http.Request) error
 }
 
 // send repeats a call while the source is busy or drops the connection.
-func (s Source) send(ctx context.Context, client *http.Client, q private.SchemaRequest) (private.SchemaResponse, error) {
-	backoff := tick.Backoff{First: 50 * time.Millisecond, Max: 5 * time.Second}
+func (s Source) send(ctx context.Context, client *http.Client, q kctlmsg.SchemaRequest) (kctlmsg.SchemaResponse, error) {
+	backoff := timeutil.Backoff{First: 50 * time.Millisecond, Max: 5 * time.Second}
 	for n := 0; ; n++ {
 		a, header, err := exchange(ctx, client, s.URL.String(), s.AuthHeader, q)
 		if err == nil && a.Status/100 != 2 { // the source's own message may quote the login
@@ -66,7 +66,7 @@ func (s Source) send(ctx context.Context, client *http.Client, q private.SchemaR
 			})
 		}
 		dropped := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)
-		if !dropped && !isBusy(a.Status) || !tick.Sleep(ctx.Done(), max(backoff.Delay(n), retryAfter(header))) {
+		if !dropped && !isBusy(a.Status) || !timeutil.Sleep(ctx.Done(), max(backoff.Delay(n), retryAfter(header))) {
 			return a, err
 		}
 	}
@@ -91,7 +91,7 @@ func sourceAdvice(err error) string {
 	switch status := statusOf(err); {
 	case errors.Is(err, context.Canceled):
 		return ""
-	case errors.Is(err, fault.ErrDenied):
+	case errors.Is(err, operr.ErrDenied):
 		return "provide credentials that can read all subjects and their settings: -c basic.auth.user.info=@FILE or " +
 			"-c bearer.auth.token=@FILE"
 	case errors.As(err, new(*tls.CertificateVerificationError)):

@@ -85,24 +85,24 @@ func (m *copyFixture) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if m.intercept != nil && m.intercept(w, r) {
 		return
 	}
-	a, _ := m.source.send(r.Context(), private.SchemaRequest{Method: r.Method, URI: r.URL.RequestURI()})
+	a, _ := m.source.send(r.Context(), kctlmsg.SchemaRequest{Method: r.Method, URI: r.URL.RequestURI()})
 	w.WriteHeader(a.Status)
 	asOthers := strings.NewReplacer(`,"deleted":true`, "", `"schemaType":"AVRO",`, "")
 	_, _ = asOthers.WriteString(w, string(a.Body))
 }
 
-func (m *copyFixture) send(ctx context.Context, q private.SchemaRequest) (private.SchemaResponse, error) {
-	if strings.HasPrefix(q.URI, private.RegistryTopicPath) {
-		topic := private.RegistryTopic{Subjects: m.dest.view.State.Counts().Subjects}
-		return private.SchemaResponse{Status: http.StatusOK, Body: state.JSON(topic)}, nil
+func (m *copyFixture) send(ctx context.Context, q kctlmsg.SchemaRequest) (kctlmsg.SchemaResponse, error) {
+	if strings.HasPrefix(q.URI, kctlmsg.RegistryTopicPath) {
+		topic := kctlmsg.RegistryTopic{Subjects: m.dest.view.State.Counts().Subjects}
+		return kctlmsg.SchemaResponse{Status: http.StatusOK, Body: state.JSON(topic)}, nil
 	}
 	if q.Method != http.MethodGet {
 		m.writes++
 		if m.failAt > 0 && m.writes >= m.failAt {
-			return private.SchemaResponse{}, errors.New("killed")
+			return kctlmsg.SchemaResponse{}, errors.New("killed")
 		}
 		if m.writes == m.loseAt {
-			return private.SchemaResponse{Status: http.StatusOK, Body: []byte("{}")}, nil
+			return kctlmsg.SchemaResponse{Status: http.StatusOK, Body: []byte("{}")}, nil
 		}
 	}
 	return m.dest.send(ctx, q)
@@ -290,7 +290,7 @@ func TestCopyFailsIfTheSourceRejectsARead(t *testing.T) {
 			return r.URL.Path == path
 		}
 		m.run(ops.Failed, "403 Forbidden for "+path)
-		if !errors.Is(m.err, fault.ErrDenied) {
+		if !errors.Is(m.err, operr.ErrDenied) {
 			t.Error(m.err)
 		}
 	}

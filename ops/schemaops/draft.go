@@ -35,7 +35,7 @@ func ParseVersion(text string) (int32, error) {
 	}
 	n, err := strconv.ParseUint(text, 10, 31)
 	if text != "" && (err != nil || n == 0) {
-		return 0, fault.Invalidf("invalid version %.40q: expected a positive number or latest", text)
+		return 0, operr.Invalidf("invalid version %.40q: expected a positive number or latest", text)
 	}
 	return int32(n), nil
 }
@@ -54,7 +54,7 @@ func parseReference(text string) (schema.Reference, error) {
 		}
 	}
 	if r.Name == "" || r.Subject == "" {
-		return r, fault.Invalidf("invalid reference %.100q: expected NAME=SUBJECT or NAME=SUBJECT:VERSION", text)
+		return r, operr.Invalidf("invalid reference %.100q: expected NAME=SUBJECT or NAME=SUBJECT:VERSION", text)
 	}
 	return r, nil
 }
@@ -79,13 +79,13 @@ func unwrapSavedResponse(text string) state.Schema {
 // ResolveDraft returns the schema of a draft, with its type and references.
 func (c *Client) ResolveDraft(ctx context.Context, d Draft) (s state.Schema, err error) {
 	if !utf8.ValidString(d.Text) { // JSON would carry it with its letters replaced
-		return s, fault.Invalidf("%v", textfile.ErrNotUTF8)
+		return s, operr.Invalidf("%v", textfile.ErrNotUTF8)
 	}
 	if s = unwrapSavedResponse(strings.ReplaceAll(d.Text, "\r\n", "\n")); strings.TrimSpace(s.Text) == "" {
-		return s, fault.Invalidf("the schema is empty")
+		return s, operr.Invalidf("the schema is empty")
 	}
 	if err := schema.CheckSize(s.Text); err != nil {
-		return s, fault.Invalidf("%v", err)
+		return s, operr.Invalidf("%v", err)
 	}
 	for _, text := range d.References {
 		r, err := parseReference(text)
@@ -98,15 +98,15 @@ func (c *Client) ResolveDraft(ctx context.Context, d Draft) (s state.Schema, err
 	byName := map[string]schema.Type{".avsc": schema.Avro, ".proto": schema.Protobuf}[strings.ToLower(path.Ext(d.File))]
 	if known := cmp.Or(schema.Type(d.Type), s.Type, byName, formats.DetectType(s.Text)); known != "" {
 		if s.Type, err = schema.ParseType(string(known)); err != nil {
-			return s, fault.Invalidf("%v", err)
+			return s, operr.Invalidf("%v", err)
 		}
 		return s, nil
 	}
 	latest, err := c.Version(ctx, d.Subject, state.Latest, false)
 	s.Type = latest.Type
 	if Code(err) == state.CodeNoSubject {
-		err = &fault.Error{
-			Kind: fault.Invalid, Text: "cannot detect the schema type",
+		err = &operr.Error{
+			Kind: operr.Invalid, Text: "cannot detect the schema type",
 			Advice: "add --type avro, --type protobuf or --type json",
 		}
 	}
@@ -128,7 +128,7 @@ func (v CompatibilityResult) Err() error {
 	if len(v.Reasons) == 0 {
 		return nil
 	}
-	return &fault.Error{Kind: fault.Precondition, Text: v.Text}
+	return &operr.Error{Kind: operr.Precondition, Text: v.Text}
 }
 
 // Compare tests a schema's compatibility with one version of a subject. For version 0, it makes the

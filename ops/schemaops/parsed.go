@@ -75,7 +75,7 @@ func (c *Client) ParsedVersion(ctx context.Context, subject string, version int3
 func (c *Client) CheckReadable(ctx context.Context, v state.Version, hint string) error {
 	read, err := c.ByID(ctx, v.ID, hint)
 	if err != nil || ContextOf(read.Subject) == ContextOf(v.Subject) {
-		return fault.Wrap(fmt.Sprintf("cannot check that the topic's consumers can resolve schema id %d of %s",
+		return operr.Wrap(fmt.Sprintf("cannot check that the topic's consumers can resolve schema id %d of %s",
 			v.ID, v.Subject), err)
 	}
 	ours, ourErr := c.source(ctx, v)
@@ -83,7 +83,7 @@ func (c *Client) CheckReadable(ctx context.Context, v state.Version, hint string
 	if err := cmp.Or(ourErr, theirErr); err != nil || reflect.DeepEqual(ours, theirs) {
 		return err
 	}
-	return fault.Invalidf("cannot use schema id %d of subject %s: the topic's consumers would resolve that id to a "+
+	return operr.Invalidf("cannot use schema id %d of subject %s: the topic's consumers would resolve that id to a "+
 		"different schema, in subject %s; register the schema under subject %s, and use that subject instead",
 		v.ID, v.Subject, read.Subject, hint)
 }

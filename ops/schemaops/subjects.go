@@ -70,7 +70,7 @@ func (c *Client) PlanDeletion(ctx context.Context, subject string, version int32
 // registry, or without Describe on the cluster.
 func (c *Client) CheckOwned(ctx context.Context) error {
 	if t, err := c.Topic(ctx); err == nil && t.Exists && !t.Owned {
-		return &fault.Error{Kind: fault.Precondition, Err: state.NewNotOwnedError(t.Name)}
+		return &operr.Error{Kind: operr.Precondition, Err: state.NewNotOwnedError(t.Name)}
 	}
 	return nil
 }
@@ -84,14 +84,14 @@ func (c *Client) CheckWritable(ctx context.Context, subject string) error {
 	if err != nil || mode != state.ReadOnly {
 		return err
 	}
-	return &fault.Error{
-		Kind: fault.Precondition, Text: cmp.Or(subject, "the registry") + " is in READONLY mode",
+	return &operr.Error{
+		Kind: operr.Precondition, Text: cmp.Or(subject, "the registry") + " is in READONLY mode",
 		Advice: "see `kctl schema mode --help` to change the mode",
 	}
 }
 
 func outOfOrder(v state.Version, permanent bool) error {
-	f := &fault.Error{Kind: fault.Precondition, Text: fmt.Sprintf("version %d of %s is ", v.Version, v.Subject)}
+	f := &operr.Error{Kind: operr.Precondition, Text: fmt.Sprintf("version %d of %s is ", v.Version, v.Subject)}
 	if permanent {
 		f.Text += "not soft-deleted, and only a soft-deleted version can be deleted permanently"
 		f.Advice = "run the command without --permanent first"
@@ -113,7 +113,7 @@ func (c *Client) checkUnreferenced(ctx context.Context, d Deletion) error {
 			return err
 		}
 		if ids = slices.DeleteFunc(ids, func(id int32) bool { return own[id] }); len(ids) > 0 {
-			return &fault.Error{Kind: fault.Precondition, Text: fmt.Sprintf(
+			return &operr.Error{Kind: operr.Precondition, Text: fmt.Sprintf(
 				"version %d of %s is referenced by the schema with id %d; delete that schema first",
 				v.Version, v.Subject, ids[0])}
 		}
@@ -198,7 +198,7 @@ func Names[T ~string](values []T) (names []string) {
 func ParseEnum[T ~string](what, text string, values []T) (T, error) {
 	value := T(strings.ToUpper(strings.ReplaceAll(text, "-", "_")))
 	if !slices.Contains(values, value) {
-		return "", fault.Invalidf("the %s must be one of %s, not %.40q", what, strings.Join(Names(values), ", "), text)
+		return "", operr.Invalidf("the %s must be one of %s, not %.40q", what, strings.Join(Names(values), ", "), text)
 	}
 	return value, nil
 }

@@ -17,7 +17,7 @@ import (
 type Producer struct {
 	kadm.DescribedProducer
 	TxnID   string
-	Hanging private.OpenTxn // set by FindHanging
+	Hanging kctlmsg.OpenTxn // set by FindHanging
 }
 
 func (p *Producer) Open() bool { return p.CurrentTxnStartOffset >= 0 }
@@ -39,7 +39,7 @@ func DescribeProducers(ctx context.Context, c ops.Client, topics []string, parti
 	set := kadm.TopicsSet{}
 	for _, t := range found.Sorted() {
 		if t.Err != nil {
-			return nil, fault.Wrap(t.Topic, t.Err)
+			return nil, operr.Wrap(t.Topic, t.Err)
 		}
 		for _, p := range t.Partitions.Numbers() {
 			if len(partitions) == 0 || slices.Contains(partitions, int(p)) {
@@ -48,14 +48,14 @@ func DescribeProducers(ctx context.Context, c ops.Client, topics []string, parti
 		}
 	}
 	if len(set) == 0 {
-		return nil, fault.Wrap(topics[0], kerr.UnknownTopicOrPartition)
+		return nil, operr.Wrap(topics[0], kerr.UnknownTopicOrPartition)
 	}
 	described, err := ops.PartitionsInChunks(ctx, c.Admin.DescribeProducers, set)
 	owners, ownersErr := producerOwners(ctx, c)
 	errs := []error{err, ownersErr}
 	var out []Producer
 	described.EachPartition(func(p kadm.DescribedProducersPartition) {
-		errs = append(errs, fault.Wrap(ops.TopicPartition{Topic: p.Topic, Partition: p.Partition}.String(), p.Err))
+		errs = append(errs, operr.Wrap(ops.TopicPartition{Topic: p.Topic, Partition: p.Partition}.String(), p.Err))
 		p.ActiveProducers.Each(func(d kadm.DescribedProducer) {
 			out = append(out, Producer{DescribedProducer: d, TxnID: owners[d.ProducerID]})
 		})
@@ -63,7 +63,7 @@ func DescribeProducers(ctx context.Context, c ops.Client, topics []string, parti
 	slices.SortFunc(out, func(a, b Producer) int {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.ProducerID, b.ProducerID))
 	})
-	return out, fault.Join(errs...)
+	return out, operr.Join(errs...)
 }
 
 // producerOwners finds the transactional ids of producer ids. If one were missing, its open transaction would seem to hang.
@@ -71,7 +71,7 @@ func producerOwners(ctx context.Context, c ops.Client) (map[int64]string, error)
 	out := map[int64]string{}
 	listed, err := List(ctx, c, nil)
 	listed.Each(func(t kadm.ListedTransaction) { out[t.ProducerID] = t.TxnID })
-	return out, fault.Wrap("list transactions", err)
+	return out, operr.Wrap("list transactions", err)
 }
 
 // FindHanging finds the producers whose open transaction no coordinator will end.

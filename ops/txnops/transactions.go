@@ -56,13 +56,13 @@ func DescribeListed(ctx context.Context, c ops.Client, ids []string) ([]Transact
 func describe(ctx context.Context, c ops.Client, ids []string, mayBeGone bool) ([]Transaction, error) {
 	described, requestErr := ops.InChunks(ctx, c.Admin.DescribeTransactions, ids)
 	var out []Transaction
-	err := fault.ForEach(slices.Compact(slices.Sorted(slices.Values(ids))), func(id string) error {
+	err := operr.ForEach(slices.Compact(slices.Sorted(slices.Values(ids))), func(id string) error {
 		d, ok := described[id]
 		if mayBeGone && errors.Is(d.Err, kerr.TransactionalIDNotFound) {
 			return nil
 		}
-		if err := fault.ItemError(ok, d.Err, requestErr); err != nil {
-			return fault.Wrap(id, err)
+		if err := operr.ItemError(ok, d.Err, requestErr); err != nil {
+			return operr.Wrap(id, err)
 		}
 		out = append(out, NewTransaction(d))
 		return nil
@@ -103,7 +103,7 @@ func Fence(ctx context.Context, c ops.Client, t Transaction) error {
 		return kerr.ErrorForCode(resp.ErrorCode)
 	})
 	if err != nil {
-		return fault.Wrap(t.ID, cmp.Or(ctx.Err(), err))
+		return operr.Wrap(t.ID, cmp.Or(ctx.Err(), err))
 	}
 	return nil
 }

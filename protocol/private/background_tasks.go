@@ -1,4 +1,4 @@
-package private
+package kctlmsg
 
 // BackgroundStatus is a broker's report on its background work.
 type BackgroundStatus struct {
@@ -8,7 +8,7 @@ type BackgroundStatus struct {
 // FailingTask sums up the failures of one kind of background work, and describes the oldest
 // failure.
 type FailingTask struct {
-	Part  string `json:"part"` // a failing.Kind
+	Part  string `json:"part"` // a taskhealth.Kind
 	Count int    `json:"count"`
 	ForMs int64  `json:"for_ms"`
 	// These fields are left empty if they could name a resource that the caller may not describe.

@@ -1,4 +1,4 @@
-package private
+package kctlmsg
 
 // The requests for backups and restores. Those that change something go to the controller; other
 // brokers answer NOT_CONTROLLER. None takes longer than Timeout: long work is polled or done in

@@ -1,4 +1,4 @@
-package private
+package kctlmsg
 
 import "strconv"
 
@@ -17,7 +17,7 @@ type ClientErrors struct {
 	Lasting []ErrorStreak `json:"lasting,omitempty"`
 	// Begun has those that have not lasted yet. Only the brokers' own examination gets them.
 	Begun []ErrorStreak `json:"begun,omitempty"`
-	// Denied has the recent authorization failures that the caller may see; see refusal.Denial.
+	// Denied has the recent authorization failures that the caller may see; see errorstats.Denial.
 	Denied []ErrorStreak `json:"denied,omitempty"`
 }
 
@@ -31,14 +31,14 @@ type Permission struct {
 	DenyACL      string `json:"deny_acl,omitempty"` // empty if no ACL matched
 }
 
-// ErrorStreak describes a run of equal refusals; see refusal.Streak.
+// ErrorStreak describes a run of equal refusals; see errorstats.Streak.
 type ErrorStreak struct {
 	Request     string `json:"request"`
 	Error       string `json:"error"`
 	ByCluster   bool   `json:"by_cluster,omitempty"` // otherwise a client's error, or a configured limit
 	BeforeLogin bool   `json:"before_login,omitempty"`
 	Handshake   bool   `json:"handshake,omitempty"` // of TLS
-	Fencing     bool   `json:"fencing,omitempty"`   // see refusal.ClientError.IsFencing
+	Fencing     bool   `json:"fencing,omitempty"`   // see errorstats.ClientError.IsFencing
 	Various     bool   `json:"various,omitempty"`
 	Current     bool   `json:"current,omitempty"`
 	Count       int64  `json:"count"`

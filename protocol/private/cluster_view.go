@@ -1,4 +1,4 @@
-package private
+package kctlmsg
 
 // GroupLags asks any broker for the lag of all groups, measured after the request arrived.
 var GroupLags = Method[LagsRequest, Lags]{10044}
@@ -33,7 +33,7 @@ type TotalLag struct {
 	TimeLagMs int64 `json:"time_lag_ms"`
 }
 
-// The calls of package readmodel, which encodes their bodies. They use the cluster port only.
+// The calls of package clusterview, which encodes their bodies. They use the cluster port only.
 var (
 	ViewLogEnds = Method[[]byte, []byte]{10041}
 	ViewGroup   = Method[[]byte, []byte]{10042}

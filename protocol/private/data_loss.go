@@ -1,4 +1,4 @@
-package private
+package kctlmsg
 
 // DismissLosses makes the answering broker forget losses that a person has seen.
 var DismissLosses = Method[DismissLossesRequest, LossList]{10013}

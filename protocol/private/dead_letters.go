@@ -1,4 +1,4 @@
-package private
+package kctlmsg
 
 // DeadLetterFault says why a share group's dead-letter topic cannot work. It completes a sentence that
 // begins with the topic. It is empty if there is no fault.

@@ -1,4 +1,4 @@
-package private
+package kctlmsg
 
 // The requests about deleted topics. The controller answers Undelete, and any broker the others.
 var (

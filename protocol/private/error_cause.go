@@ -1,4 +1,4 @@
-package private
+package kctlmsg
 
 // Cause is a code that accompanies the text of an error or a reason, where the receiver must act on
 // it and Kafka's error codes are not specific enough. Most errors have none.

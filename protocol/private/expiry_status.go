@@ -1,4 +1,4 @@
-package private
+package kctlmsg
 
 // ExpiryStatus is what one broker knows of all brokers' clocks and defaults.
 type ExpiryStatus struct {

@@ -1,4 +1,4 @@
-package private
+package kctlmsg
 
 // These types hold what coordinators have observed of their groups. Package health turns them into
 // sentences. Brokers also exchange these types in gob, so the fields keep their names.

@@ -1,4 +1,4 @@
-package private
+package kctlmsg
 
 // Impairments is the controller's verdict on brokers and links, as one broker has heard it. Package
 // cluster/impair lists the causes.

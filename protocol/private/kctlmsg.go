@@ -1,8 +1,8 @@
-// Package private defines kctl's requests for cluster status and maintenance, which Kafka's
+// Package kctlmsg defines kctl's requests for cluster status and maintenance, which Kafka's
 // protocol lacks. They are served on client listeners with keys that Apache Kafka will never use,
 // and ApiVersions lists them only to kctl. Bodies are JSON and fields are only ever added, so the
 // previous release of kctl can read a newer broker's response.
-package private
+package kctlmsg
 
 import (
 	"cmp"

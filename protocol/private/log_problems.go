@@ -1,4 +1,4 @@
-package private
+package kctlmsg
 
 // Requests about the logs of partitions.
 var (

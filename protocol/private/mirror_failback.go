@@ -1,4 +1,4 @@
-package private
+package kctlmsg
 
 // MirrorFailback takes one step of `kctl mirror back`. Each step may be repeated.
 var MirrorFailback = Method[FailbackRequest, FailbackState]{MirrorFailbackKey}

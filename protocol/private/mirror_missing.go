@@ -1,4 +1,4 @@
-package private
+package kctlmsg
 
 // MissingItem is one thing that clients have at a mirror's source, and will miss in this cluster.
 type MissingItem struct {

@@ -1,4 +1,4 @@
-package private
+package kctlmsg
 
 // MirrorOrigins asks a cluster what it has copied from another one. A mirror asks its source that
 // about its own cluster.

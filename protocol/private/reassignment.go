@@ -1,4 +1,4 @@
-package private
+package kctlmsg
 
 // The requests about replica moves (reassignments).
 var (

@@ -1,4 +1,4 @@
-package private
+package kctlmsg
 
 // Schemas carries one call of the schema registry's REST API, so that kctl needs no URL. The
 // registry checks the permissions for each subject.

@@ -1,4 +1,4 @@
-package private
+package kctlmsg
 
 // SecurityFacts is what a broker knows about its own protection. It holds facts, without secrets or
 // principals; package health judges them.

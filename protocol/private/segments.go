@@ -1,4 +1,4 @@
-package private
+package kctlmsg
 
 // DescribeSegments asks a broker how its logs are divided into segments, which decides what a
 // deletion frees.

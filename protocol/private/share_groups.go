@@ -1,4 +1,4 @@
-package private
+package kctlmsg
 
 // DeferredRecords is what a partition's leader knows of records that a share group's settings hold back.
 type DeferredRecords struct {

@@ -1,4 +1,4 @@
-package private
+package kctlmsg
 
 // Prune deletes the stray logs of the answering broker.
 var Prune = Method[PruneRequest, PruneResponse]{10012}

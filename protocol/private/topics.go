@@ -1,4 +1,4 @@
-package private
+package kctlmsg
 
 // DescribeTopics asks a broker for the size and the usage of topics. The response covers the
 // partitions that the broker leads and the groups that it coordinates. It omits the topics and

@@ -1,4 +1,4 @@
-package private
+package kctlmsg
 
 // OpenTxn is a transaction that a partition's leader holds open.
 type OpenTxn struct {

@@ -1,4 +1,4 @@
-// Package refusal counts what a broker's clients get: every refusal on any port, and the writes to
+// Package errorstats counts what a broker's clients get: every refusal on any port, and the writes to
 // each topic.
 //
 // Checks for known causes miss the causes that nobody has thought of, although the broker itself
@@ -7,7 +7,7 @@
 //
 // Clients choose the names that are counted. So each login, or each address without a login, has a
 // bounded number of entries. Refusals beyond that are still counted, without their names as a key.
-package refusal
+package errorstats
 
 import (
 	"cmp"
@@ -32,7 +32,7 @@ const produce = "Produce"
 
 const (
 	maxStreaksPerOwner, maxStreaks = 64, 2048
-	maxName, maxReason             = 256, 400 // bytes; see private.MaxErrorNameBytes
+	maxName, maxReason             = 256, 400 // bytes; see kctlmsg.MaxErrorNameBytes
 	sweepInterval                  = 5 * time.Second
 )
 

@@ -1,4 +1,4 @@
-package refusal
+package errorstats
 
 import (
 	"maps"

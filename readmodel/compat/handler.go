@@ -1,6 +1,6 @@
-// Package compat serves /metrics, with the names that existing dashboards query next to the native ones. It leaves out a
+// Package exporter serves /metrics, with the names that existing dashboards query next to the native ones. It leaves out a
 // series whose value is unknown or has no counterpart in Karst.
-package compat
+package exporter
 
 import (
 	"context"
@@ -38,7 +38,7 @@ var compatSets = map[string]func(*scrape){
 type Source struct {
 	ID          int32
 	Version     string
-	ClusterView *readmodel.Service
+	ClusterView *clusterview.Service
 	Set         *replica.Set
 	Quorum      *quorum.Quorum
 }
@@ -70,7 +70,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the broker is starting", http.StatusServiceUnavailable)
 		return
 	}
-	if lobby.Charge(r.Context(), scrapeBytes) != nil {
+	if preauth.Charge(r.Context(), scrapeBytes) != nil {
 		return // the connection is closed
 	}
 	gather := func() ([]*dto.MetricFamily, error) {
@@ -110,7 +110,7 @@ func (h *Handler) gather(ctx context.Context, names []string, clusterScope bool)
 	if s.view, err = source.ClusterView.ViewWithin(ctx, viewWait); err != nil {
 		return nil, err
 	}
-	s.detailed = s.view.Image.PartitionCount() <= readmodel.MaxDetailedPartitions
+	s.detailed = s.view.Image.PartitionCount() <= clusterview.MaxDetailedPartitions
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
 		compatSets[name](s)
 	}
@@ -120,7 +120,7 @@ func (h *Handler) gather(ctx context.Context, names []string, clusterScope bool)
 // scrape collects the metrics of one request.
 type scrape struct {
 	*Source
-	view         *readmodel.View
+	view         *clusterview.View
 	clusterScope bool
 	detailed     bool // the scrape has series for single partitions
 	cpu          *cpuMeter
@@ -157,7 +157,7 @@ func (s *scrape) labelPairs(labels []string) []*dto.LabelPair {
 		s.labels, s.pairs = append(s.labels[:0], labels...), make([]*dto.LabelPair, 0, len(labels)/2)
 		for pair := range slices.Chunk(labels, 2) {
 			if pair[1] != "" {
-				s.pairs = append(s.pairs, &dto.LabelPair{Name: new(pair[0]), Value: new(readmodel.LabelValue(pair[1]))})
+				s.pairs = append(s.pairs, &dto.LabelPair{Name: new(pair[0]), Value: new(clusterview.LabelValue(pair[1]))})
 			}
 		}
 	}
@@ -172,7 +172,7 @@ func (s *scrape) counter(name string, value float64, labels ...string) {
 	s.add(dto.MetricType_COUNTER, name, value, labels...)
 }
 
-type count = readmodel.Count
+type count = clusterview.Count
 
 // gaugeIfKnown adds a gauge to the scrape, unless its value is unknown.
 func (s *scrape) gaugeIfKnown(name string, value count, labels ...string) {

@@ -1,4 +1,4 @@
-package compat
+package exporter
 
 import (
 	"fmt"
@@ -22,11 +22,11 @@ import (
 	"github.com/karstlog/karst/test/logkit"
 )
 
-const unknown = readmodel.Unknown
+const unknown = clusterview.Unknown
 
 // sampleView has two brokers that did not report their logs. Broker 1 is the controller and
 // coordinates the group, which has an offset in one of two partitions. Broker 2 owns the topic.
-func sampleView(t *testing.T) *readmodel.View {
+func sampleView(t *testing.T) *clusterview.View {
 	im := metadata.Empty()
 	broker := func(id metadata.BrokerID, host string) metadata.Command {
 		at := []metadata.Endpoint{{Name: "PLAINTEXT", Host: host, Port: 9092}}
@@ -41,21 +41,21 @@ func sampleView(t *testing.T) *readmodel.View {
 			t.Fatal(err)
 		}
 	}
-	lag := readmodel.TopicLag{
+	lag := clusterview.TopicLag{
 		Group: "g", Topic: "orders", Offsets: 1, OffsetSum: 7, CommittedLag: 3, TimeLagMs: unknown,
-		Positions: []readmodel.Position{{Committed: 7, Lag: 3, TimeLagMs: unknown}, {Committed: unknown, Lag: 50}},
+		Positions: []clusterview.Position{{Committed: 7, Lag: 3, TimeLagMs: unknown}, {Committed: unknown, Lag: 50}},
 	}
-	return &readmodel.View{
+	return &clusterview.View{
 		Image: im, Controller: 1,
-		Brokers: []readmodel.Broker{{ID: 1, Size: unknown}, {ID: 2, Size: unknown}},
-		Topics:  []readmodel.Topic{{Name: "orders", Partitions: 2, DiskSize: unknown}},
-		Groups:  []readmodel.Group{{ID: "g", Coordinator: 1, Members: 1, Topics: []readmodel.TopicLag{lag}}},
+		Brokers: []clusterview.Broker{{ID: 1, Size: unknown}, {ID: 2, Size: unknown}},
+		Topics:  []clusterview.Topic{{Name: "orders", Partitions: 2, DiskSize: unknown}},
+		Groups:  []clusterview.Group{{ID: "g", Coordinator: 1, Members: 1, Topics: []clusterview.TopicLag{lag}}},
 	}
 }
 
 // scrapeOf scrapes one broker, or the whole cluster for id 0.
-func scrapeOf(t *testing.T, v *readmodel.View, id int32) *scrape {
-	dirs := logkit.OpenDirs(t, storage.DirsOptions{})
+func scrapeOf(t *testing.T, v *clusterview.View, id int32) *scrape {
+	dirs := replicatest.OpenDirs(t, storage.DirsOptions{})
 	t.Cleanup(func() { _ = dirs.Close() }) // they are in memory and empty
 	source := &Source{ID: id, Version: "1", Set: replica.NewSet(replica.Options{Dirs: dirs})}
 	return &scrape{Source: source, view: v, clusterScope: id == 0, detailed: true, byName: map[string]*dto.MetricFamily{}}
@@ -210,7 +210,7 @@ func TestRequestNamesMatchKafka(t *testing.T) {
 		45: "AlterPartitionReassignments", 51: "AlterUserScramCredentials",
 	} {
 		v := sampleView(t)
-		v.Brokers[0].Requests = []readmodel.RequestStats{{API: key.Name(), Total: 7}}
+		v.Brokers[0].Requests = []clusterview.RequestStats{{API: key.Name(), Total: 7}}
 		s := scrapeOf(t, v, 1)
 		s.byName["karst_requests_total"] = &dto.MetricFamily{Metric: []*dto.Metric{{
 			Label:   []*dto.LabelPair{{Name: new("api"), Value: new(key.Name())}},

@@ -1,4 +1,4 @@
-package compat
+package exporter
 
 import (
 	"fmt"
@@ -34,7 +34,7 @@ func (s *scrape) addExporterMetrics() {
 	}
 }
 
-func (s *scrape) liveBrokers() (live []readmodel.Broker) {
+func (s *scrape) liveBrokers() (live []clusterview.Broker) {
 	for _, b := range s.view.Brokers {
 		if b.State != "fenced" {
 			live = append(live, b)
@@ -52,7 +52,7 @@ func (s *scrape) address(id int32) (host, port string) {
 	return b.Endpoints[0].Host, fmt.Sprint(b.Endpoints[0].Port)
 }
 
-func (s *scrape) exporterTopic(t readmodel.Topic) {
+func (s *scrape) exporterTopic(t clusterview.Topic) {
 	const prefix = "kafka_topic_partition_"
 	s.gaugeIfKnown("kafka_topic_partitions", count(t.Partitions), "topic", t.Name)
 	series := s.topicSeries("topic", t.Name, "partition")
@@ -72,7 +72,7 @@ func (s *scrape) exporterTopic(t readmodel.Topic) {
 
 // exporterLag adds a group's lag in a topic as kafka_exporter does: a topic without committed
 // offsets has no series, and a partition without a committed offset has the value -1.
-func (s *scrape) exporterLag(t readmodel.TopicLag) {
+func (s *scrape) exporterLag(t clusterview.TopicLag) {
 	const prefix = "kafka_consumergroup_"
 	if t.Offsets == 0 {
 		return
@@ -83,7 +83,7 @@ func (s *scrape) exporterLag(t readmodel.TopicLag) {
 	}
 	s.gaugeIfKnown(prefix+"lag_sum", t.CommittedLag, labels...)
 	s.gaugeIfKnown(prefix+"uncommitted_offsets_sum", t.CommittedLag, labels...)
-	position := func(p readmodel.Position, labels []string) {
+	position := func(p clusterview.Position, labels []string) {
 		s.gauge(prefix+"current_offset", float64(p.Committed), labels...)
 		if !p.Committed.Known() {
 			s.gauge(prefix+"lag", -1, labels...)
@@ -97,6 +97,6 @@ func (s *scrape) exporterLag(t readmodel.TopicLag) {
 		position(p, append(labels, "partition", fmt.Sprint(i)))
 	}
 	if t.Positions == nil {
-		position(readmodel.Position{Committed: t.OffsetSum, Lag: t.CommittedLag, TimeLagMs: t.TimeLagMs}, labels)
+		position(clusterview.Position{Committed: t.OffsetSum, Lag: t.CommittedLag, TimeLagMs: t.TimeLagMs}, labels)
 	}
 }

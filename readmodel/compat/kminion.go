@@ -1,4 +1,4 @@
-package compat
+package exporter
 
 import (
 	"fmt"
@@ -39,7 +39,7 @@ func (s *scrape) addKminionMetrics() {
 	}
 }
 
-func (s *scrape) kminionTopic(t readmodel.Topic) {
+func (s *scrape) kminionTopic(t clusterview.Topic) {
 	const prefix = "kminion_kafka_topic_"
 	info := []string{
 		"topic_name", t.Name, "partition_count", fmt.Sprint(t.Partitions), "replication_factor", fmt.Sprint(t.ReplicationFactor),
@@ -69,7 +69,7 @@ func (s *scrape) kminionTopic(t readmodel.Topic) {
 	}
 }
 
-func (s *scrape) kminionGroup(g readmodel.Group) {
+func (s *scrape) kminionGroup(g clusterview.Group) {
 	const prefix = "kminion_kafka_consumer_group_"
 	s.gaugeIfKnown(prefix+"info", oneIf(g.State == group.Stable.String()), "group_id", g.ID,
 		"protocol", g.Assignor, "protocol_type", g.ProtocolType, "state", g.State, "coordinator_id", fmt.Sprint(g.Coordinator))

@@ -19,7 +19,7 @@ const (
 // reportSpace tells the tracker whether this broker's copy is nearly full. While it is, the copy is
 // renewed once a second, so that a deletion through another broker ends the report.
 func (c *localCopy) reportSpace() {
-	failures, work := c.leader.o.Failures, failing.Task{Kind: failing.RegistrySpace}
+	failures, work := c.leader.o.Failures, taskhealth.Task{Kind: taskhealth.RegistrySpace}
 	err := c.checkSpace()
 	if err == nil {
 		failures.Report(work, nil)
@@ -42,7 +42,7 @@ func (c *localCopy) checkSpace() error {
 	return nearlyFullError{now.state, limit}
 }
 
-// nearlyFullError is a failing.TopicDetailError.
+// nearlyFullError is a taskhealth.TopicDetailError.
 type nearlyFullError struct {
 	state *state.State
 	limit int

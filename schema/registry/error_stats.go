@@ -21,7 +21,7 @@ func (u *userCall) countDenial(q acl.Request) {
 	if u.isConsole {
 		return
 	}
-	u.o.ErrorStats.AddDenial(refusal.Denial{
+	u.o.ErrorStats.AddDenial(errorstats.Denial{
 		Caller: u.who.Caller(u.clientID), Groups: q.Groups, Request: "Registry",
 		Operation: int8(q.Operation), ResourceType: int8(q.Type), Resource: q.Name,
 	})
@@ -33,8 +33,8 @@ func (u *userCall) countErrorResponse(ctx context.Context, a routes.Response, be
 	if e == nil || ctx.Err() != nil {
 		return
 	}
-	r := refusal.ClientError{
-		Caller: u.who.Caller(u.clientID), Request: "Registry", Error: refusal.HTTPError(a.Status),
+	r := errorstats.ClientError{
+		Caller: u.who.Caller(u.clientID), Request: "Registry", Error: errorstats.HTTPError(a.Status),
 		Reason: fmt.Sprintf("error %d: %s", e.Code, e.Message), Name: u.method + " " + u.path, Waited: time.Since(began),
 	}
 	segments := strings.Split(u.path, "/")
@@ -43,14 +43,14 @@ func (u *userCall) countErrorResponse(ctx context.Context, a routes.Response, be
 		subject, _ := url.PathUnescape(segments[i]) // a malformed one names no topic
 		r.Topic = state.TopicOf(subject)
 	}
-	r.Class = refusal.ClassOf(r.Request, r.Error)
+	r.Class = errorstats.ClassOf(r.Request, r.Error)
 	switch {
 	case (e.Code == state.CodeNoRoute || e.Code == state.CodeNoMethod) && u.method != http.MethodPost: // a port check
-		r.Class = refusal.Expected
+		r.Class = errorstats.Expected
 	case e.Code == state.CodeNoConfig, e.Code == state.CodeNoMode: // the subject has no setting of its own
-		r.Class = refusal.Expected
+		r.Class = errorstats.Expected
 	case e.Busy: // karst.memory.limit, which one client's calls can reach
-		r.Class = refusal.ClientFault
+		r.Class = errorstats.ClientFault
 	}
 	u.o.ErrorStats.Add(r)
 }

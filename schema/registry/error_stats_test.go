@@ -21,7 +21,7 @@ func TestBusyRegistryIsNotAClusterFailure(t *testing.T) {
 	for err, want := range map[error]bool{busy: false, state.Errorf(busy.Code, "no leader"): true} {
 		s := newTestService(memory.New(memory.Options{}))
 		now := time.Now()
-		s.o.ErrorStats = refusal.NewCounters(func() time.Time { return now }, slog.New(slog.DiscardHandler),
+		s.o.ErrorStats = errorstats.NewCounters(func() time.Time { return now }, slog.New(slog.DiscardHandler),
 			prometheus.NewRegistry())
 		s.newUserCall(protocol.Identity{}, http.MethodPut, "/mode").countErrorResponse(t.Context(), routes.ErrorResponse(err), now)
 		if got := s.o.ErrorStats.Pending(); len(got) == 0 || got[0].Class.IsClusterFault() != want {

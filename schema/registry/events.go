@@ -10,9 +10,9 @@ import (
 )
 
 // record adds a change to the cluster's history.
-func (u *userCall) record(e private.Event) {
+func (u *userCall) record(e kctlmsg.Event) {
 	if u.o.RecordEvent != nil {
-		u.o.RecordEvent(private.NewChangeEvent(&u.who, u.clientID, e))
+		u.o.RecordEvent(kctlmsg.NewChangeEvent(&u.who, u.clientID, e))
 	}
 }
 
@@ -21,7 +21,7 @@ func (u *userCall) recordWrite(c state.Change, r state.Result, err error) {
 	if err != nil && state.AsError(err).Code != state.CodeNoLeader {
 		return
 	}
-	e := private.Event{Name: "schema-" + string(c.Kind), Subject: "the schema registry", Unconfirmed: err != nil}
+	e := kctlmsg.Event{Name: "schema-" + string(c.Kind), Subject: "the schema registry", Unconfirmed: err != nil}
 	if c.Subject != "" {
 		e.Subject, e.Topic = "subject "+c.Subject, state.TopicOf(c.Subject)
 	}
@@ -47,7 +47,7 @@ func changeText(c state.Change, r state.Result) string {
 	case state.SetConfig:
 		c.Config.ConfluentOnly = state.ConfluentOnly{} // rules and metadata can hold secrets
 		if c.Config.Alias != nil {                     // it names a subject that the reader may not see
-			c.Config.Alias = new(private.HiddenName)
+			c.Config.Alias = new(kctlmsg.HiddenName)
 		}
 		text := "got new settings: " + string(state.JSON(c.Config))
 		if len(c.Unset) > 0 {
@@ -67,7 +67,7 @@ func (u *userCall) recordOwnership(owned bool) {
 	if owned {
 		verb = "adopted"
 	}
-	u.record(private.Event{
+	u.record(kctlmsg.Event{
 		Name: "schema-topic-" + verb, Subject: subject, Topic: u.o.Topic,
 		Text: subject + " was " + verb + " by the schema registry",
 	})

@@ -96,8 +96,8 @@ func (c *localCopy) catchUpWithLeader(ctx context.Context, strict bool) (*snapsh
 	return c.published.Load(), nil
 }
 
-func (c *localCopy) healthTask() failing.Task {
-	return failing.Task{Kind: failing.SchemaRegistry, Topic: c.leader.o.Topic, Grace: failing.FailoverGrace}
+func (c *localCopy) healthTask() taskhealth.Task {
+	return taskhealth.Task{Kind: taskhealth.SchemaRegistry, Topic: c.leader.o.Topic, Grace: taskhealth.FailoverGrace}
 }
 
 func (c *localCopy) read(ctx context.Context, strict bool) error {

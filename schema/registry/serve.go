@@ -27,7 +27,7 @@ const (
 // API returns the route for the client listeners. Its handler blocks the connection, like the
 // handlers that change topics.
 func (s *Service) API() protocol.API {
-	return private.Schemas.Route(func(c *protocol.Call, q private.SchemaRequest) {
+	return kctlmsg.Schemas.Route(func(c *protocol.Call, q kctlmsg.SchemaRequest) {
 		u := s.newUserCall(*c.Identity(), q.Method, q.URI)
 		defer u.reservation.Release()
 		u.clientID = c.ClientID()
@@ -38,19 +38,19 @@ func (s *Service) API() protocol.API {
 		if q.Method != http.MethodGet { // kctl and the console also look for schemas that need not exist
 			u.countErrorResponse(c.Ctx(), a, c.Received())
 		}
-		private.Schemas.Reply(c, u.encode(a))
+		kctlmsg.Schemas.Reply(c, u.encode(a))
 	})
 }
 
 // Serve answers a call for a user who has logged in elsewhere.
-func (s *Service) Serve(ctx context.Context, who protocol.Identity, q private.SchemaRequest) private.SchemaResponse {
+func (s *Service) Serve(ctx context.Context, who protocol.Identity, q kctlmsg.SchemaRequest) kctlmsg.SchemaResponse {
 	u := s.newUserCall(who, q.Method, q.URI)
 	defer u.reservation.Release()
 	return u.encode(u.serve(ctx, q))
 }
 
-func (u *userCall) encode(a routes.Response) private.SchemaResponse {
-	return private.SchemaResponse{Status: a.Status, Body: a.Body, AllPatterns: u.AllPatterns()}
+func (u *userCall) encode(a routes.Response) kctlmsg.SchemaResponse {
+	return kctlmsg.SchemaResponse{Status: a.Status, Body: a.Body, AllPatterns: u.AllPatterns()}
 }
 
 // AllPatterns reports whether the patterns of JSON Schemas that need backtracking are enforced.
@@ -65,8 +65,8 @@ func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request, who protocol
 	defer u.reservation.Release()
 	// The error is dropped, because not every ResponseWriter supports deadlines.
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(2*leaderTimeout + httpTimeout))
-	if u.path == private.RegistryTopicPath {
-		u.serve(r.Context(), private.SchemaRequest{Method: r.Method, URI: "?" + r.URL.RawQuery}).Send(w, r)
+	if u.path == kctlmsg.RegistryTopicPath {
+		u.serve(r.Context(), kctlmsg.SchemaRequest{Method: r.Method, URI: "?" + r.URL.RawQuery}).Send(w, r)
 		return
 	}
 	began := time.Now()
@@ -79,8 +79,8 @@ func (s *Service) newUserCall(who protocol.Identity, method, uri string) *userCa
 	return &userCall{Service: s, who: who, revokedAt: s.o.RevokedAt(who.Principal), method: method, path: uri}
 }
 
-func (u *userCall) serve(ctx context.Context, q private.SchemaRequest) routes.Response {
-	if u.path != private.RegistryTopicPath {
+func (u *userCall) serve(ctx context.Context, q kctlmsg.SchemaRequest) routes.Response {
+	if u.path != kctlmsg.RegistryTopicPath {
 		return routes.Serve(ctx, u, routes.Call(q))
 	}
 	t, err := u.serveOwnership(ctx, q.URI)
@@ -125,7 +125,7 @@ type slowClientWriter struct {
 }
 
 func (a slowClientWriter) Write(p []byte) (int, error) {
-	return len(p), stall.Send(a.request.Context(), a.ResponseWriter, p, a.memory.HTTP.Bodies, a.memory.Schemas.Calls)
+	return len(p), slowclient.Send(a.request.Context(), a.ResponseWriter, p, a.memory.HTTP.Bodies, a.memory.Schemas.Calls)
 }
 
 // Unwrap lets http.NewResponseController set deadlines.

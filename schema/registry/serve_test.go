@@ -56,16 +56,16 @@ func TestStalledClientsAreEvictedUnderMemoryPressure(t *testing.T) {
 			defer client.Close()
 			r := httptest.NewRequest(http.MethodPut, "/mode", conn)
 			if sends { // it stalls at the answer
-				blanks := strings.Repeat(" ", 2*stall.SmallBodyBytes)
+				blanks := strings.Repeat(" ", 2*slowclient.SmallBodyBytes)
 				r = httptest.NewRequest(http.MethodPut, "/mode", strings.NewReader(blanks))
 			}
 			go s.ServeHTTP(stalledConn{conn}, r, protocol.Identity{})
-			time.Sleep(5 * stall.Grace)
+			time.Sleep(5 * slowclient.Grace)
 			pool := s.o.Memory.HTTP.Bodies
 			if pool.Used() == 0 {
 				t.Fatal("a slow client was cut off although nobody waited")
 			}
-			ctx, cancel := context.WithTimeout(t.Context(), 3*stall.Grace)
+			ctx, cancel := context.WithTimeout(t.Context(), 3*slowclient.Grace)
 			defer cancel()
 			if _, err := pool.Wait(ctx, int(pool.Size())); err != nil {
 				t.Errorf("a client that has sent its body (%v) keeps its memory", sends)

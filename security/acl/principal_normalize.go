@@ -8,9 +8,9 @@ import (
 )
 
 var (
-	subjectForm = pattern.New(`^(?:CN|OU?|C|L|ST|DC|UID) *=`)
+	subjectForm = lazyregexp.New(`^(?:CN|OU?|C|L|ST|DC|UID) *=`)
 	// Keytool and OpenSSL print blanks around an attribute's name. A login's subject has none.
-	attributeName = pattern.New(`(^|[^\\],) *([A-Z]+) *= *`)
+	attributeName = lazyregexp.New(`(^|[^\\],) *([A-Z]+) *= *`)
 )
 
 // NormalizePrincipal returns a principal without what copying and pasting add to it: invisible characters,

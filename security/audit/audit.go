@@ -101,7 +101,7 @@ type droppedCounts map[string]int
 
 // Logger writes the audit log. A nil Logger records nothing.
 type Logger struct {
-	Failures *failing.Tracker // may be set before Run
+	Failures *taskhealth.Tracker // may be set before Run
 
 	out  io.Writer
 	log  *slog.Logger
@@ -201,7 +201,7 @@ func (l *Logger) logLocked(e Event) bool {
 		l.enqueue(e, 0)
 	}
 	if ok || l.drop(who, e) {
-		tick.Wake(l.wake)
+		timeutil.Wake(l.wake)
 	}
 	return ok
 }
@@ -334,7 +334,7 @@ func (l *Logger) write() {
 	if err != nil && !failedBefore {
 		l.log.Error("cannot write the audit log; events are being lost", "err", err)
 	}
-	l.Failures.Report(failing.Task{Kind: failing.AuditLog}, err)
+	l.Failures.Report(taskhealth.Task{Kind: taskhealth.AuditLog}, err)
 }
 
 // writeLostEventCounts says in the log how many events of each class could not be written.

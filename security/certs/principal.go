@@ -71,8 +71,8 @@ type rule struct {
 }
 
 var (
-	ruleSyntax      = pattern.New(`^(?:DEFAULT|RULE:((?:\\.|[^\\/])*)/((?:\\.|[^\\/])*)/([LU]?))\s*(?:,[\s,]*|$)`)
-	replacementPart = pattern.New(`\\.|\$\{\w+\}|\$\d*`)
+	ruleSyntax      = lazyregexp.New(`^(?:DEFAULT|RULE:((?:\\.|[^\\/])*)/((?:\\.|[^\\/])*)/([LU]?))\s*(?:,[\s,]*|$)`)
+	replacementPart = lazyregexp.New(`\\.|\$\{\w+\}|\$\d*`)
 )
 
 // ParseRules reads a list of DEFAULT and RULE:pattern/replacement/[L|U]. The empty list means DEFAULT.

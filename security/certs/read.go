@@ -179,7 +179,7 @@ const pemBegin = "-----BEGIN "
 
 // encoding/pem needs real line ends. Settings and environment variables also bring spaces or a literal \n.
 var (
-	pemBlock = pattern.New(`(?s)` + pemBegin + `([A-Z0-9 ]+)-----(.*?)-----END [A-Z0-9 ]+-----`)
+	pemBlock = lazyregexp.New(`(?s)` + pemBegin + `([A-Z0-9 ]+)-----(.*?)-----END [A-Z0-9 ]+-----`)
 	pemSpace = strings.NewReplacer(`\n`, "", `\r`, "", `\`, "", " ", "", "\t", "")
 )
 

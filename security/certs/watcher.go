@@ -19,7 +19,7 @@ const reloadInterval = 2 * time.Second
 // Watcher reloads sources, and reports bad renewals and expiry in the log and as metrics.
 type Watcher struct {
 	// These may be set before the first Open.
-	Failures *failing.Tracker
+	Failures *taskhealth.Tracker
 	FS       vfs.FS
 	Dir      string // where on FS the revocation lists in force are saved
 
@@ -131,7 +131,7 @@ func (w *Watcher) reportLists(s *Source, err error, now time.Time) {
 	if err == nil {
 		err = s.Current().revoked.checkCurrent(s.config.CRL, s.Current().Trusted, now)
 	}
-	w.Failures.Report(failing.Task{Kind: failing.Certificates, Name: "the revocation lists of " + s.name}, err)
+	w.Failures.Report(taskhealth.Task{Kind: taskhealth.Certificates, Name: "the revocation lists of " + s.name}, err)
 	if err == nil {
 		s.crlProblem = ""
 		w.listProblem.WithLabelValues(s.name).Set(0)
@@ -144,7 +144,7 @@ func (w *Watcher) reportLists(s *Source, err error, now time.Time) {
 }
 
 func (w *Watcher) report(s *Source, err error, now time.Time) {
-	w.Failures.Report(failing.Task{Kind: failing.Certificates, Name: s.name}, err)
+	w.Failures.Report(taskhealth.Task{Kind: taskhealth.Certificates, Name: s.name}, err)
 	if err == nil {
 		s.failure = ""
 		w.failed.WithLabelValues(s.name).Set(0)

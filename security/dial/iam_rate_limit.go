@@ -1,4 +1,4 @@
-package dial
+package clientauth
 
 import (
 	"bytes"
@@ -124,7 +124,7 @@ func (c *iamConn) Read(p []byte) (int, error) {
 // retryAuth pauses, sends a login on a new connection, and returns its last response.
 func (c *iamConn) retryAuth(authRequests [][]byte) (resp []byte, _ error) {
 	_ = c.current().Close() // the broker closes it too
-	if !tick.Sleep(c.closed, rateLimitBackoff) {
+	if !timeutil.Sleep(c.closed, rateLimitBackoff) {
 		return nil, net.ErrClosed
 	}
 	if c.timeLeft() < rateLimitBackoff { // a timeout would hide the cause

@@ -1,4 +1,4 @@
-package dial
+package clientauth
 
 import (
 	"fmt"
@@ -30,7 +30,7 @@ func signFor(t *testing.T, s Settings, addr string, allowed ...string) string {
 }
 
 func TestBrokerUsesItsIAMRoleOnlyForAllowedHosts(t *testing.T) {
-	iam := hostedtest.StartIAM(t).SetEnv(t)
+	iam := managedkafka.StartIAM(t).SetEnv(t)
 	for _, tt := range []struct {
 		pattern, addr string
 		lends         bool
@@ -58,7 +58,7 @@ func TestBrokerUsesItsIAMRoleOnlyForAllowedHosts(t *testing.T) {
 }
 
 func TestBrokerIAMAuthenticationSettings(t *testing.T) {
-	hostedtest.StartIAM(t).SetEnv(t)
+	managedkafka.StartIAM(t).SetEnv(t)
 	key := with(with(iamSettings(), Username, "AKIA1"), Password, "hunter2")
 	check := func(s Settings, host, want string) {
 		t.Helper()
@@ -77,7 +77,7 @@ func TestBrokerIAMAuthenticationSettings(t *testing.T) {
 }
 
 func TestOnlyAFailingAWSProfileIsReported(t *testing.T) {
-	hostedtest.StartIAM(t).SetEnv(t)
+	managedkafka.StartIAM(t).SetEnv(t)
 	for _, tt := range []struct{ profile, file, want string }{
 		{"", "[default]\nregion=eu-west-1", ""},
 		{"", "[profile other]\nrole_arn=r", ""},

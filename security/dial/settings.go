@@ -1,9 +1,9 @@
-// Package dial makes a Kafka client's TLS and SASL options from plain values, and seals the secrets
+// Package clientauth makes a Kafka client's TLS and SASL options from plain values, and seals the secrets
 // among them.
 //
 // A broker gets these values in a request, so none of them names a file or a variable: kctl reads
 // key stores, JAAS files and config providers, and passes on what they hold.
-package dial
+package clientauth
 
 import (
 	"cmp"
@@ -125,7 +125,7 @@ func (s Settings) BrokerOptions(awsHosts HostPatterns) ([]kgo.Opt, error) {
 		return nil, err
 	}
 	dialer := &net.Dialer{Timeout: dialTimeout}
-	vanish.ConfigureDialer(dialer)
+	deadpeer.ConfigureDialer(dialer)
 	return s.options(func() (sasl.Mechanism, error) {
 		m, err := s.mechanism(rejectRedirect)
 		return awsHostGuard{m, s, awsHosts}, err

@@ -68,7 +68,7 @@ func NewAccounts(store Store, saltSeed string, now func() time.Time) *Accounts {
 
 // CheckPassword verifies a password against static, the users of a JAAS line, or else against the
 // stored user. Failed attempts are throttled by the client's address, which ctx carries (see
-// lobby.NewContext).
+// preauth.NewContext).
 func (a *Accounts) CheckPassword(ctx context.Context, static map[string]string, user, password string) bool {
 	return a.throttle.attempt(ctx, user, func() bool { return a.matches(ctx, static, user, password) })
 }
@@ -157,8 +157,8 @@ func (a *Accounts) awaitToken(ctx context.Context, id string) (Token, bool) {
 		if token, ok := a.store.Token(id); ok || ctx.Err() != nil {
 			return token, ok
 		}
-		lobby.FromContext(ctx).MarkWaiting() // this wait counts against the client: anybody can name an unknown token
-		tick.Sleep(ctx.Done(), tokenPollInterval)
+		preauth.FromContext(ctx).MarkWaiting() // this wait counts against the client: anybody can name an unknown token
+		timeutil.Sleep(ctx.Done(), tokenPollInterval)
 	}
 	return Token{}, false
 }

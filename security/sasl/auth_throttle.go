@@ -66,10 +66,10 @@ type authQueue struct {
 
 // attempt runs check, and returns its result. It returns false without a check if ctx ends first.
 func (g *authThrottle) attempt(ctx context.Context, user string, check func() bool) bool {
-	if lobby.FromContext(ctx) == nil { // the login did not come from a network connection
+	if preauth.FromContext(ctx) == nil { // the login did not come from a network connection
 		return check()
 	}
-	from := lobby.FromContext(ctx).Network()
+	from := preauth.FromContext(ctx).Network()
 	if g.checkInUserQueue(ctx, queueKey{from: from, user: sha256.Sum256([]byte(user))}, check) {
 		return true
 	}
@@ -145,7 +145,7 @@ func (g *authThrottle) checkInUserQueue(ctx context.Context, key queueKey, check
 // queueForKeyDerivation waits for a key derivation. Each address has one position in the queue for
 // derivations, and its users take turns for that position. The salt tells users apart.
 func (g *authThrottle) queueForKeyDerivation(ctx context.Context, salt []byte) (leave func(), ok bool) {
-	from := lobby.FromContext(ctx).Network()
+	from := preauth.FromContext(ctx).Network()
 	user, leaveUser := g.awaitTurn(ctx, queueKey{from: from, user: sha256.Sum256(salt), deriving: true})
 	if user == nil {
 		return nil, false
@@ -161,7 +161,7 @@ func (g *authThrottle) queueForKeyDerivation(ctx context.Context, salt []byte) (
 // awaitTurn waits for the turn in a login queue. It returns nil if ctx ends first.
 func (g *authThrottle) awaitTurn(ctx context.Context, key queueKey) (l *authQueue, leave func()) {
 	l = g.joinQueue(key)
-	slot := lobby.FromContext(ctx)
+	slot := preauth.FromContext(ctx)
 	slot.MarkWaiting() // otherwise waiting guessers could not be evicted
 	defer slot.MarkProcessing()
 	select {
@@ -209,10 +209,10 @@ func (g *authThrottle) leaveQueue(key queueKey, l *authQueue) {
 // first.
 func (l *authQueue) await(ctx context.Context) bool {
 	if wait := time.Until(l.delayedUntil.Add(-(failureBurst - 1) * l.delay)); wait > 0 {
-		slot := lobby.FromContext(ctx)
+		slot := preauth.FromContext(ctx)
 		slot.MarkWaiting()
 		defer slot.MarkProcessing()
-		tick.Sleep(ctx.Done(), wait)
+		timeutil.Sleep(ctx.Done(), wait)
 	}
 	return ctx.Err() == nil
 }

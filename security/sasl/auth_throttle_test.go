@@ -21,11 +21,11 @@ type addressed struct {
 func (a addressed) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 2, a.last)} }
 
 func fromAddress(t *testing.T, last byte) context.Context {
-	slot, err := lobby.New(lobby.Options{}).Acquire(t.Context(), "client", addressed{last: last}, lobby.PlaintextCost)
+	slot, err := preauth.New(preauth.Options{}).Acquire(t.Context(), "client", addressed{last: last}, preauth.PlaintextCost)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return lobby.NewContext(t.Context(), slot)
+	return preauth.NewContext(t.Context(), slot)
 }
 
 func TestWrongPasswordsAreThrottledAndCorrectOnesAreNot(t *testing.T) {

@@ -21,9 +21,9 @@ type Module struct {
 }
 
 var (
-	jaasToken  = pattern.New(`(?s)/\*.*?\*/|//[^\r\n]*|"(?:[^"\\\n]|\\.)*"|'(?:[^'\\\n]|\\.)*'|[^\s=;"'{}/]+|\S`)
-	jaasEscape = pattern.New(`(?s)\\(?:[0-3][0-7]{2}|[0-7]{1,2}|.)`)
-	jaasWord   = pattern.New(`^[\pL_$*][\pL\pN_$.*-]*$`)
+	jaasToken  = lazyregexp.New(`(?s)/\*.*?\*/|//[^\r\n]*|"(?:[^"\\\n]|\\.)*"|'(?:[^'\\\n]|\\.)*'|[^\s=;"'{}/]+|\S`)
+	jaasEscape = lazyregexp.New(`(?s)\\(?:[0-3][0-7]{2}|[0-7]{1,2}|.)`)
+	jaasWord   = lazyregexp.New(`^[\pL_$*][\pL\pN_$.*-]*$`)
 	jaasFlags  = []string{"required", "requisite", "sufficient", "optional"}
 )
 
@@ -67,7 +67,7 @@ func JAASPath(location string) string {
 
 // jaasPlaceholder matches what Java replaces, with the name as its group, and
 // the ${{...}} that it passes over.
-var jaasPlaceholder = pattern.New(`(?s)\$\{\{.*?(?:\}\}|$)|\$\{([^}]*)\}`)
+var jaasPlaceholder = lazyregexp.New(`(?s)\$\{\{.*?(?:\}\}|$)|\$\{([^}]*)\}`)
 
 // ExpandJAAS replaces each ${name} in a value of a JAAS file by a system property, as Java does.
 func ExpandJAAS(value string, properties map[string]string) (_ string, err error) {

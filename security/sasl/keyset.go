@@ -39,7 +39,7 @@ type KeySetOptions struct {
 	File, URL                    string
 	Roots                        *x509.CertPool // nil: the system's
 	Refresh, Backoff, MaxBackoff time.Duration
-	Failures                     *failing.Tracker
+	Failures                     *taskhealth.Tracker
 	Listener                     string // names the set in a failure
 }
 
@@ -81,16 +81,16 @@ func OpenKeySet(ctx context.Context, o KeySetOptions, log *slog.Logger) (*KeySet
 // Run refreshes the keys until ctx ends.
 func (k *KeySet) Run(ctx context.Context) {
 	const minInterval = 10 * time.Millisecond
-	backoff := tick.Backoff{First: max(k.o.Backoff, minInterval), Max: max(k.o.MaxBackoff, minInterval)}
+	backoff := timeutil.Backoff{First: max(k.o.Backoff, minInterval), Max: max(k.o.MaxBackoff, minInterval)}
 	for failures := 0; ctx.Err() == nil; k.refresh(ctx) {
 		if k.failed {
-			tick.Sleep(ctx.Done(), backoff.Delay(failures))
+			timeutil.Sleep(ctx.Done(), backoff.Delay(failures))
 			failures++
 			continue
 		}
 		failures = 0
 		due := time.After(k.o.Refresh)
-		tick.Sleep(ctx.Done(), max(min(k.o.Refresh, minFetchInterval), minInterval))
+		timeutil.Sleep(ctx.Done(), max(min(k.o.Refresh, minFetchInterval), minInterval))
 		select {
 		case <-due:
 		case <-k.unknown:
@@ -109,7 +109,7 @@ func (k *KeySet) refresh(ctx context.Context) {
 		k.log.Info("OAUTHBEARER key set loaded", "source", source)
 	}
 	k.failed = err != nil
-	k.o.Failures.Report(failing.Task{Kind: failing.KeyReload, Name: "the OAUTHBEARER key set of " + k.o.Listener}, err)
+	k.o.Failures.Report(taskhealth.Task{Kind: taskhealth.KeyReload, Name: "the OAUTHBEARER key set of " + k.o.Listener}, err)
 }
 
 // load fetches the keys, and wakes the logins that wait for that.
@@ -207,11 +207,11 @@ func (k *KeySet) Verify(ctx context.Context, token string) ([]byte, error) {
 		if err == nil || current.fetch > begun {
 			return payload, err
 		}
-		tick.Wake(k.unknown) // also for a wrong signature: an issuer may give a new key the old id
+		timeutil.Wake(k.unknown) // also for a wrong signature: an issuer may give a new key the old id
 		if !errors.Is(err, ErrUnknownKey) || ctx.Err() != nil {
 			return nil, err
 		}
-		lobby.FromContext(ctx).MarkWaiting() // this wait counts against the client: anybody can name an unknown key
+		preauth.FromContext(ctx).MarkWaiting() // this wait counts against the client: anybody can name an unknown key
 		select {
 		case <-current.replaced:
 		case <-ctx.Done():

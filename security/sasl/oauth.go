@@ -36,7 +36,7 @@ type Bearer struct {
 	CheckName func(principal string) error
 }
 
-var bearerField = pattern.New(`^[A-Za-z]+=`)
+var bearerField = lazyregexp.New(`^[A-Za-z]+=`)
 
 // Step is the protocol.SASLExchange of OAUTHBEARER.
 func (b *Bearer) Step(ctx context.Context, message []byte) protocol.SASLStep {

@@ -63,9 +63,9 @@ const (
 )
 
 var (
-	firstMessage = pattern.New(`^(n,(?:a=(` + saslName + `))?,)(n=(` + saslName + `),` +
+	firstMessage = lazyregexp.New(`^(n,(?:a=(` + saslName + `))?,)(n=(` + saslName + `),` +
 		`r=(` + printable + `)(` + extensions + `))$`)
-	finalMessage = pattern.New(`^(c=(` + base64Text + `),r=(` + printable + `)` + extensions + `),p=(` + base64Text + `)$`)
+	finalMessage = lazyregexp.New(`^(c=(` + base64Text + `),r=(` + printable + `)` + extensions + `),p=(` + base64Text + `)$`)
 )
 
 func (s *scramExchange) handleClientFirst(ctx context.Context, message string) protocol.SASLStep {

@@ -150,7 +150,7 @@ type Options struct {
 	// Limits the open files of a process's logs; nil gives this log its own cache.
 	Cache *FileCache
 	// Queue gives background work its turns on the log's disk. It may be nil.
-	Queue   *diskqueue.Queue
+	Queue   *iosched.Queue
 	Space   *DiskSpace                        // says which appends are refused with FullError; nil refuses none
 	Stalled *atomic.Pointer[files.StallError] // set while the disk is stalled: appends and truncations are refused with it
 	Wall    func() time.Time                  // nil is time.Now

@@ -36,7 +36,7 @@ type CorruptionScan struct {
 	Found          []RepairTarget
 	bounded        int // how many of Found have a valid batch after them
 
-	lostPrefix mark.Range // the offsets that are lost before the first segment
+	lostPrefix incomplete.Range // the offsets that are lost before the first segment
 	// compactionGaps has the gaps between segments that compaction explains. If the log has shrunk, any of
 	// them may be a lost segment instead.
 	compactionGaps []RepairTarget
@@ -78,7 +78,7 @@ func NewCorruptionScan(o Options, absent bool) (s *CorruptionScan, err error) {
 	}
 	if bad := s.checkStart(); bad != nil && !s.swapping {
 		s.addCorruption(bad, -1, tail{next: s.requiredStart(), epoch: -1}, s.Bases[0], 0)
-		s.lostPrefix = mark.Range{From: s.requiredStart(), To: s.Bases[0]}
+		s.lostPrefix = incomplete.Range{From: s.requiredStart(), To: s.Bases[0]}
 	}
 	bad, err := s.checkArchivedProducers()
 	if bad != nil {
@@ -270,7 +270,7 @@ func (s *CorruptionScan) Finish() {
 	if bad != nil {
 		s.addCorruption(bad, last, s.end, to, 0)
 		if last < 0 {
-			s.lostPrefix = mark.Range{From: s.requiredStart(), To: to}
+			s.lostPrefix = incomplete.Range{From: s.requiredStart(), To: to}
 		}
 	} else if bad := s.checkSize(); bad != nil && len(s.Found) == 0 {
 		s.addCorruption(bad, -1, s.end, 0, 0)

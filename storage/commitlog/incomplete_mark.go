@@ -13,10 +13,10 @@ import (
 // A log's mark is the name of an empty file, like a gapMark. So it needs no room, and a start finds
 // it in the listing that it reads anyway.
 
-var noMark mark.Mark // shared by all logs without a mark
+var noMark incomplete.Mark // shared by all logs without a mark
 
 // Mark returns what is known about records that the log lacks. It does not load the log.
-func (l *Log) Mark() mark.Mark {
+func (l *Log) Mark() incomplete.Mark {
 	if m := l.mark.Load(); m != nil {
 		return *m
 	}
@@ -24,7 +24,7 @@ func (l *Log) Mark() mark.Mark {
 }
 
 // ChangeMark changes the log's mark durably. After an error the log has its old mark.
-func (l *Log) ChangeMark(change func(mark.Mark) mark.Mark) error {
+func (l *Log) ChangeMark(change func(incomplete.Mark) incomplete.Mark) error {
 	if m := l.Mark(); change(m) == m {
 		return nil
 	}
@@ -37,7 +37,7 @@ func (l *Log) ChangeMark(change func(mark.Mark) mark.Mark) error {
 		return err
 	}
 	next := change(l.Mark())
-	err := ChangeMarkOffline(l.fs(), l.path(), func(mark.Mark) mark.Mark { return next })
+	err := ChangeMarkOffline(l.fs(), l.path(), func(incomplete.Mark) incomplete.Mark { return next })
 	if err == nil {
 		l.mark.Store(&next)
 	}
@@ -53,9 +53,9 @@ func (s *state) loadMark(entries []fs.DirEntry) {
 }
 
 // markIn returns the mark in a listing, and its files. An interrupted change leaves several.
-func markIn(entries []fs.DirEntry) (all mark.Mark, names []string) {
+func markIn(entries []fs.DirEntry) (all incomplete.Mark, names []string) {
 	for _, e := range entries {
-		if m, ok := mark.ParseFileName(e.Name()); ok {
+		if m, ok := incomplete.ParseFileName(e.Name()); ok {
 			all, names = all.Merge(m), append(names, e.Name())
 		}
 	}
@@ -63,14 +63,14 @@ func markIn(entries []fs.DirEntry) (all mark.Mark, names []string) {
 }
 
 // ReadMarkOffline returns the mark of a log that is not open.
-func ReadMarkOffline(fsys vfs.FS, dir string) (mark.Mark, error) {
+func ReadMarkOffline(fsys vfs.FS, dir string) (incomplete.Mark, error) {
 	entries, err := fsys.ReadDir(dir)
 	m, _ := markIn(entries)
 	return m, err
 }
 
 // ChangeMarkOffline durably changes the mark of a log that is not open.
-func ChangeMarkOffline(fsys vfs.FS, dir string, change func(mark.Mark) mark.Mark) error {
+func ChangeMarkOffline(fsys vfs.FS, dir string, change func(incomplete.Mark) incomplete.Mark) error {
 	entries, err := fsys.ReadDir(dir)
 	if err != nil {
 		return err

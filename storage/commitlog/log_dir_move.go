@@ -31,7 +31,7 @@ type Move struct {
 	copied   map[*segment]int64
 	throttle func(n int64) error // limits the rate of the copy; nil for no limit
 
-	reads, writes *diskqueue.Queue // of the two disks, during Copy
+	reads, writes *iosched.Queue // of the two disks, during Copy
 }
 
 // moveRounds limits the attempts to catch up with a growing log before appends are blocked.
@@ -56,7 +56,7 @@ type MoveHooks struct {
 	Throttle  func(bytes int64) error // returns when more may be copied
 	Throttled func() bool
 	Progress  func(lagOffsets, copiedBytes int64)
-	Queue     *diskqueue.Queue // of the new directory's disk; may be nil
+	Queue     *iosched.Queue // of the new directory's disk; may be nil
 }
 
 // Copy copies the log until at most finalCopyBytes are missing or moveRounds have passed. A

@@ -8,7 +8,7 @@ import (
 )
 
 // LogStartState is the start of a log as replication sees it: on whose word it has moved, and what
-// retention would still keep. Package partition compares the replicas by that.
+// retention would still keep. Package replication compares the replicas by that.
 type LogStartState struct{ l *Log }
 
 // StartState returns the front of a log.

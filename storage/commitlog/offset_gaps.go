@@ -31,7 +31,7 @@ type gapMarks struct {
 	// rewound is not an offset but the leader epoch of the last Log.Rewind. It is kept here because
 	// it is stored in the same way as the marks.
 	rewound       gapMark
-	holesRepaired gapMark // likewise the leader epoch of a mark.LossPoint; see Holes
+	holesRepaired gapMark // likewise the leader epoch of a incomplete.LossPoint; see Holes
 	agreed        gapMark // explains no gap either; see LogStartState.AgreedStart
 	// Compaction may have dropped a record in favour of any later one below this offset. That can lie
 	// far beyond the segments that an interrupted pass has replaced, so it excuses no gap.

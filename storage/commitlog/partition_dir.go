@@ -20,7 +20,7 @@ type partitionDir struct {
 	space *DiskSpace
 
 	// These fields are copied from Options, and each may be nil.
-	queue          *diskqueue.Queue
+	queue          *iosched.Queue
 	stalled        *atomic.Pointer[files.StallError]
 	beforeTruncate func(l *Log, to int64) error
 	leaveJournal   func(*Log) error

@@ -13,7 +13,7 @@ import (
 // the result is nil.
 func (r *recovery) reportPossibleLoss(format string, args ...any) error {
 	r.o.Logger.Warn("log may be incomplete", "reason", fmt.Sprintf(format, args...))
-	return r.dir.log.ChangeMark(mark.Mark{Causes: mark.Suspect}.Merge)
+	return r.dir.log.ChangeMark(incomplete.Mark{Causes: incomplete.Suspect}.Merge)
 }
 
 // mayHaveGaps reports whether compaction may have left offset gaps that no file records, as Kafka's

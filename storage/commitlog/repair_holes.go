@@ -16,17 +16,17 @@ import (
 
 // HoleRange returns a range that spans the log's holes. It is empty if there are none, or after
 // MarkHolesRepaired. Only a log that has had holes is loaded for it.
-func HoleRange(l *Log) mark.Range {
+func HoleRange(l *Log) incomplete.Range {
 	m := l.Mark()
 	all := m.AllHoles()
 	if all.To <= l.Start() || !m.HasHoles() && l.Load() == nil && l.gaps.holesRepaired.get() >= int64(m.LossPoint.Epoch) {
-		return mark.Range{}
+		return incomplete.Range{}
 	}
 	return all
 }
 
 // MarkHolesRepaired records that a search of Holes has found no hole left, so that a restart does not
-// repeat it. The mark.LossPoint must stay, for replicas that return later.
+// repeat it. The incomplete.LossPoint must stay, for replicas that return later.
 func MarkHolesRepaired(l *Log) error {
 	if err := l.readyToWrite(); err != nil {
 		return err

@@ -56,10 +56,10 @@ func TestHoleLongerThanASegmentIsFilled(t *testing.T) {
 }
 
 func TestRepairedHolesStayClearedUntilNextRepair(t *testing.T) {
-	disk, holes := fixture.NewDisk(1), mark.Range{From: 2, To: 4}
+	disk, holes := fixture.NewDisk(1), incomplete.Range{From: 2, To: 4}
 	l := openTest(t, disk)
 	for epoch := range int32(2) {
-		err := l.ChangeMark(mark.Mark{LossPoint: mark.LossPoint{Epoch: 1 + epoch, Holes: holes}}.Merge)
+		err := l.ChangeMark(incomplete.Mark{LossPoint: incomplete.LossPoint{Epoch: 1 + epoch, Holes: holes}}.Merge)
 		before := HoleRange(l)
 		err = errors.Join(err, MarkHolesRepaired(l), l.Close())
 		l = openTest(t, disk)

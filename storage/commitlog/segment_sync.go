@@ -29,7 +29,7 @@ func syncIfDirty(dirty *atomic.Bool, do func() error) error {
 // sync makes the log file durable, and its transaction index.
 func (s *segment) sync() error { return s.syncInSteps(nil) }
 
-func (s *segment) syncInSteps(queue *diskqueue.Queue) error {
+func (s *segment) syncInSteps(queue *iosched.Queue) error {
 	if s.unsynced.Load() {
 		f, err := s.file.acquire() // acquire before the unsynced flag is reset, or the cache could close the file unsynced
 		if err != nil {
@@ -63,7 +63,7 @@ func (s *segment) takeDirtyRange() dirtyRange {
 func (r dirtyRange) writeBack() error {
 	if f, err := r.s.file.acquire(); err == nil {
 		defer r.s.file.release()
-		return r.s.dir.queue.WriteBack(turns.Sync, f, r.from, r.to)
+		return r.s.dir.queue.WriteBack(iopolicy.Sync, f, r.from, r.to)
 	}
 	return nil
 }

@@ -15,10 +15,10 @@ import (
 
 func TestCrashAtEveryStepOfASync(t *testing.T) {
 	testkit.Slow(t)
-	crashPadded(t, 500, func(o *Options) { o.Queue = diskqueue.New(128) })
+	crashPadded(t, 500, func(o *Options) { o.Queue = iosched.New(128) })
 }
 
-func inSteps(o *Options) { o.Queue, o.Config.SegmentBytes = diskqueue.New(10_000), 1<<30 }
+func inSteps(o *Options) { o.Queue, o.Config.SegmentBytes = iosched.New(10_000), 1<<30 }
 
 func isLogSync(op vfs.Op) bool {
 	return op.Kind == vfs.Sync && op.Path == files.SegmentPath(fixture.Dir, 0, files.SuffixLog)

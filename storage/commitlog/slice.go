@@ -21,8 +21,8 @@ type Slice struct {
 	view   *mapping            // the mapping that Mapped has acquired, or nil
 	pos    int64
 	n      int
-	queue  *diskqueue.Queue // of the file's disk; may be nil
-	cold   bool             // the bytes are probably not in the page cache
+	queue  *iosched.Queue // of the file's disk; may be nil
+	cold   bool           // the bytes are probably not in the page cache
 
 	available int32
 }

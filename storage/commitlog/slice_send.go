@@ -171,6 +171,6 @@ func (s *Slice) writeCold(w io.Writer) (sent int64, err error) {
 // index at on.
 func (s *Slice) load(at int64, n int) {
 	if s.cold {
-		s.queue.Prefetch(turns.ColdRead, s.file.v, s.pos+at, int64(n))
+		s.queue.Prefetch(iopolicy.ColdRead, s.file.v, s.pos+at, int64(n))
 	}
 }

@@ -16,7 +16,7 @@ type state struct {
 	config     atomic.Pointer[Config]
 	health     health
 	corruption atomic.Pointer[Corruption]
-	mark       atomic.Pointer[mark.Mark] // nil until the directory was listed
+	mark       atomic.Pointer[incomplete.Mark] // nil until the directory was listed
 
 	segments segmentList
 	gaps     *gapMarks

@@ -12,7 +12,7 @@ import (
 // waits for the disk. It then finishes rolls, syncs the segments from the recovery point on, and
 // writes the epoch file. Only after all that does the recovery point move to the noted end, because
 // recovery trusts everything below it without reading it. When to sync is mostly the caller's
-// decision; see also SharedSync, JournalSync and package diskqueue.
+// decision; see also SharedSync, JournalSync and package iosched.
 type syncer struct {
 	*state
 	writer   *writer

@@ -22,7 +22,7 @@ const suffixRemoved = ".removed" + files.SuffixTmp
 //
 // A replica that has a record and never receives its tombstone or marker keeps a deleted key, or an
 // open transaction, for ever. So a leader sends the offset and the version from Get with every
-// fetch response, and package partition decides whether the follower must copy the log again. The
+// fetch response, and package replication decides whether the follower must copy the log again. The
 // offset is durable before anything is removed, so a restart cannot hide a removal.
 type TombstoneRemovals struct {
 	log *Log

@@ -45,15 +45,15 @@ func (x *SuspectedLosses) List() []string {
 }
 
 // CausesFor returns what the doubts mean for one of the directory's logs.
-func (x *SuspectedLosses) CausesFor(tp files.TopicPartition) (causes mark.Causes) {
+func (x *SuspectedLosses) CausesFor(tp files.TopicPartition) (causes incomplete.Causes) {
 	for _, reason := range x.List() {
 		switch dir, repaired := strings.CutSuffix(reason, repairedSuffix); {
 		case repaired && files.PartitionOf(dir) == tp:
-			causes |= mark.Repaired
+			causes |= incomplete.Repaired
 		case strings.HasSuffix(reason, CorruptJournalSuffix):
-			causes |= mark.JournalSalvaged
+			causes |= incomplete.JournalSalvaged
 		default:
-			causes |= mark.Suspect
+			causes |= incomplete.Suspect
 		}
 	}
 	return causes

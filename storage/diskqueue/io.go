@@ -1,4 +1,4 @@
-package diskqueue
+package iosched
 
 import (
 	"sync/atomic"
@@ -16,19 +16,19 @@ const maxFlushes = 16
 // unsynced bytes, which decides only what is written in steps: the last call syncs the whole file.
 func (q *Queue) Sync(f vfs.File, from, to int64) error {
 	// Small syncs need no turns: they run in parallel and share the disk's flushes.
-	if q == nil || to-from <= min(turns.MinStep, q.flushBytes) {
+	if q == nil || to-from <= min(iopolicy.MinStep, q.flushBytes) {
 		return f.Sync()
 	}
 	size, err := f.Size()
 	if err == nil {
-		err = q.WriteBack(turns.Sync, f, from, to)
+		err = q.WriteBack(iopolicy.Sync, f, from, to)
 	}
 	if err != nil {
 		return err
 	}
 	q.unflushed.Store(0)
 	// A plain Sync takes less processor time, but also writes all that was appended meanwhile.
-	if grown, err := f.Size(); err != nil || grown-to > min(turns.MinStep, q.flushBytes) {
+	if grown, err := f.Size(); err != nil || grown-to > min(iopolicy.MinStep, q.flushBytes) {
 		if supported, err := f.SyncPrefix(size); supported || err != nil {
 			return err
 		}
@@ -38,13 +38,13 @@ func (q *Queue) Sync(f vfs.File, from, to int64) error {
 
 // WriteBack writes the bytes [from, to) of f to the disk in steps, so that a later sync is short.
 // It makes nothing durable. Its error counts as that of a sync, which will not report it again.
-func (q *Queue) WriteBack(class turns.Class, f vfs.File, from, to int64) error {
+func (q *Queue) WriteBack(class iopolicy.Class, f vfs.File, from, to int64) error {
 	if q == nil {
 		return nil
 	}
 	w := writeBack{q: q, f: f, end: to, flushAt: max(q.flushBytes, (to-from)/maxFlushes)}
 	w.next.Store(from)
-	if min(to-from, q.flushBytes) <= turns.MaxStep/8 {
+	if min(to-from, q.flushBytes) <= iopolicy.MaxStep/8 {
 		return w.run(class)
 	}
 	// With two steps in flight, the disk does not idle between them.
@@ -59,9 +59,9 @@ type writeBack struct {
 	end, flushAt int64
 }
 
-func (w *writeBack) run(class turns.Class) error {
+func (w *writeBack) run(class iopolicy.Class) error {
 	for left := w.end - w.next.Load(); left > 0; left = w.end - w.next.Load() {
-		if err := w.step(w.q.begin(turns.Request{Class: class, Bytes: min(left, w.q.flushBytes)})); err != nil {
+		if err := w.step(w.q.begin(iopolicy.Request{Class: class, Bytes: min(left, w.q.flushBytes)})); err != nil {
 			w.next.Store(w.end)
 			return err
 		}
@@ -69,7 +69,7 @@ func (w *writeBack) run(class turns.Class) error {
 	return nil
 }
 
-func (w *writeBack) step(t turns.Grant) error {
+func (w *writeBack) step(t iopolicy.Grant) error {
 	defer w.q.end(t)
 	from := w.next.Add(t.Bytes) - t.Bytes
 	n := min(t.Bytes, w.end-from)
@@ -97,7 +97,7 @@ const prefetchAhead, maxPrefetch = 512 << 10, 2 << 20
 // Prefetch brings n bytes from off on into the page cache in turns, unless the disk has nothing more
 // urgent to do. The caller's own read cannot be the turn: it may wait for a slow client, and a miss
 // starts the kernel's read-ahead, which queues megabytes. Loading ahead keeps that from starting.
-func (q *Queue) Prefetch(class turns.Class, f vfs.File, off, n int64) {
+func (q *Queue) Prefetch(class iopolicy.Class, f vfs.File, off, n int64) {
 	if !q.Contended() {
 		return
 	}
@@ -106,7 +106,7 @@ func (q *Queue) Prefetch(class turns.Class, f vfs.File, off, n int64) {
 		if off = f.CachedUntil(off, end); off == end {
 			return
 		}
-		t := q.begin(turns.Request{Class: class, Bytes: min(maxPrefetch, size-off)})
+		t := q.begin(iopolicy.Request{Class: class, Bytes: min(maxPrefetch, size-off)})
 		f.Prefetch(off, t.Bytes)
 		off += t.Bytes
 		_, err = f.ReadAt(make([]byte, 1), off-1) // waits for the disk
@@ -131,7 +131,7 @@ type backgroundFile struct {
 }
 
 func (f *backgroundFile) ReadAt(p []byte, off int64) (int, error) {
-	f.q.Prefetch(turns.Maintenance, f.File, off, int64(len(p)))
+	f.q.Prefetch(iopolicy.Maintenance, f.File, off, int64(len(p)))
 	return f.File.ReadAt(p, off)
 }
 
@@ -146,8 +146,8 @@ func (f *backgroundFile) WriteAt(p []byte, off int64) (int, error) {
 }
 
 func (f *backgroundFile) Sync() error {
-	if f.dirty > turns.MinStep {
-		if err := f.q.WriteBack(turns.Maintenance, f.File, max(0, f.end-f.dirty), f.end); err != nil {
+	if f.dirty > iopolicy.MinStep {
+		if err := f.q.WriteBack(iopolicy.Maintenance, f.File, max(0, f.end-f.dirty), f.end); err != nil {
 			return err
 		}
 	}

@@ -1,12 +1,12 @@
-// Package diskqueue keeps a disk's queue short, so that what a client waits for goes first.
+// Package iosched keeps a disk's queue short, so that what a client waits for goes first.
 //
 // One sync of a large backlog would put all its bytes into the queue at once, and a commit of the
 // metadata log would wait behind them. The kernel's I/O priorities do not help, because the queue
 // of a rented volume lies beyond the kernel. So background work takes turns here, in small steps.
-// Package turns has the rules. What a client waits for only announces itself, unless it is large.
+// Package iopolicy has the rules. What a client waits for only announces itself, unless it is large.
 //
 // A Queue runs no goroutine between calls.
-package diskqueue
+package iosched
 
 import (
 	"runtime"
@@ -28,7 +28,7 @@ func (d *Devices) QueueFor(fsys vfs.FS, dir string) *Queue {
 	if info, err := fsys.Stat(dir); err == nil && vfs.Device(info) != "" {
 		key = vfs.Device(info)
 	}
-	q, _ := d.queues.LoadOrStore(key, New(turns.MaxStep))
+	q, _ := d.queues.LoadOrStore(key, New(iopolicy.MaxStep))
 	return q.(*Queue)
 }
 
@@ -40,22 +40,22 @@ type Queue struct {
 
 	mu struct {
 		sync.Mutex
-		disk    turns.Disk
-		waiting [turns.NumClasses][]waiter
+		disk    iopolicy.Disk
+		waiting [iopolicy.NumClasses][]waiter
 		retry   *time.Timer // runs only while a turn waits for a time
 	}
 }
 
 type waiter struct {
-	turns.Request
-	granted chan turns.Grant
+	iopolicy.Request
+	granted chan iopolicy.Grant
 }
 
 // New returns a Queue that flushes the disk's own cache after every flushBytes. A disk may serve
 // nothing else during a flush, so much must not gather there either.
 func New(flushBytes int64) *Queue {
 	q := &Queue{flushBytes: flushBytes}
-	q.mu.disk = turns.New(max(1, runtime.GOMAXPROCS(0)/2))
+	q.mu.disk = iopolicy.New(max(1, runtime.GOMAXPROCS(0)/2))
 	return q
 }
 
@@ -81,12 +81,12 @@ func (q *Queue) BeginAwaitedSync() (done func()) {
 }
 
 // SyncsBehind reports whether the syncs need all of the disk's time.
-func (q *Queue) SyncsBehind() bool { return q.is((*turns.Disk).SyncsBehind) }
+func (q *Queue) SyncsBehind() bool { return q.is((*iopolicy.Disk).SyncsBehind) }
 
 // Contended reports whether clients have waited for the disk lately, or the syncs are behind.
-func (q *Queue) Contended() bool { return q.is((*turns.Disk).Contended) }
+func (q *Queue) Contended() bool { return q.is((*iopolicy.Disk).Contended) }
 
-func (q *Queue) is(state func(*turns.Disk, time.Time) bool) bool {
+func (q *Queue) is(state func(*iopolicy.Disk, time.Time) bool) bool {
 	if q == nil {
 		return false
 	}
@@ -96,19 +96,19 @@ func (q *Queue) is(state func(*turns.Disk, time.Time) bool) bool {
 }
 
 // begin waits for a turn. The caller passes it to end, and waits only for the disk meanwhile.
-func (q *Queue) begin(r turns.Request) turns.Grant {
-	w := waiter{r, make(chan turns.Grant, 1)}
+func (q *Queue) begin(r iopolicy.Request) iopolicy.Grant {
+	w := waiter{r, make(chan iopolicy.Grant, 1)}
 	q.change(func(time.Time) { q.mu.waiting[r.Class] = append(q.mu.waiting[r.Class], w) })
 	return <-w.granted
 }
 
-func (q *Queue) recordTransfer(t turns.Grant) {
+func (q *Queue) recordTransfer(t iopolicy.Grant) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.mu.disk.RecordTransfer(t, time.Now())
 }
 
-func (q *Queue) end(t turns.Grant) { q.change(func(now time.Time) { q.mu.disk.End(t, now) }) }
+func (q *Queue) end(t iopolicy.Grant) { q.change(func(now time.Time) { q.mu.disk.End(t, now) }) }
 
 // change applies an event under the lock, and then grants all turns that may begin.
 func (q *Queue) change(event func(now time.Time)) {
@@ -117,7 +117,7 @@ func (q *Queue) change(event func(now time.Time)) {
 	now := time.Now()
 	event(now)
 	var soonest time.Duration
-	for class := range turns.NumClasses {
+	for class := range iopolicy.NumClasses {
 		if retry := q.grantLocked(class, now); retry > 0 && (soonest == 0 || retry < soonest) {
 			soonest = retry
 		}
@@ -131,7 +131,7 @@ func (q *Queue) change(event func(now time.Time)) {
 	}
 }
 
-func (q *Queue) grantLocked(class turns.Class, now time.Time) time.Duration {
+func (q *Queue) grantLocked(class iopolicy.Class, now time.Time) time.Duration {
 	for waiters := &q.mu.waiting[class]; len(*waiters) > 0; *waiters = (*waiters)[1:] {
 		first := (*waiters)[0]
 		t, retry, ok := q.mu.disk.Begin(first.Request, now)

@@ -1,4 +1,4 @@
-package diskqueue
+package iosched
 
 import (
 	"errors"
@@ -52,14 +52,14 @@ func (*coldFile) WriteAt(p []byte, _ int64) (int, error) { return len(p), nil }
 
 // compete runs endless work of the classes beside a client that makes four requests in a row after
 // each pause. It returns the client's median time, and each class's share of the volume's bytes.
-func compete(t *testing.T, v *volume, thinkTime time.Duration, classes ...turns.Class) (time.Duration, []float64) {
+func compete(t *testing.T, v *volume, thinkTime time.Duration, classes ...iopolicy.Class) (time.Duration, []float64) {
 	t.Helper()
 	const length = 10 * time.Second
 	var took []time.Duration
 	var shares []float64
 	synctest.Test(t, func(*testing.T) {
-		q, end, buf := New(turns.MaxStep), time.Now().Add(length), make([]byte, 1<<20)
-		q.mu.disk = turns.New(4)
+		q, end, buf := New(iopolicy.MaxStep), time.Now().Add(length), make([]byte, 1<<20)
+		q.mu.disk = iopolicy.New(4)
 		q.BeginClientIO()()
 		var wg sync.WaitGroup
 		repeat := func(work func()) {
@@ -73,12 +73,12 @@ func compete(t *testing.T, v *volume, thinkTime time.Duration, classes ...turns.
 		for _, class := range classes {
 			f := &coldFile{v: v}
 			files = append(files, f)
-			for range []int{turns.Sync: 1, turns.ColdRead: 4, turns.Maintenance: 4}[class] {
+			for range []int{iopolicy.Sync: 1, iopolicy.ColdRead: 4, iopolicy.Maintenance: 4}[class] {
 				out := q.BackgroundFile(f)
 				repeat([]func(){
-					turns.Sync:        func() { _ = q.Sync(f, 0, 256<<20) },
-					turns.ColdRead:    func() { q.Prefetch(turns.ColdRead, f, 0, 1) },
-					turns.Maintenance: func() { _, _ = out.WriteAt(buf, 1<<30) },
+					iopolicy.Sync:        func() { _ = q.Sync(f, 0, 256<<20) },
+					iopolicy.ColdRead:    func() { q.Prefetch(iopolicy.ColdRead, f, 0, 1) },
+					iopolicy.Maintenance: func() { _, _ = out.WriteAt(buf, 1<<30) },
 				}[class])
 			}
 		}
@@ -107,7 +107,7 @@ func compete(t *testing.T, v *volume, thinkTime time.Duration, classes ...turns.
 }
 
 func TestClientIOOvertakesEachClassOfBackgroundWork(t *testing.T) {
-	for class := range turns.NumClasses {
+	for class := range iopolicy.NumClasses {
 		took, shares := compete(t, &volume{perSecond: 125e6, latency: ms}, 100*ms, class)
 		if took > 15*ms || shares[0] < 0.85 {
 			t.Errorf("class %d: want at most 15 ms and a share of 0.85", class)
@@ -121,14 +121,14 @@ func TestSyncsKeepTheDiskBusyUnderContinuousClientIO(t *testing.T) {
 		{perSecond: 60e6, latency: 4 * ms}:   0.8,
 		{perSecond: 200e6, latency: 30 * ms}: 0.58, // as with one step of MaxStep after the other
 	} {
-		if _, shares := compete(t, v, 0, turns.Sync); shares[0] < want {
+		if _, shares := compete(t, v, 0, iopolicy.Sync); shares[0] < want {
 			t.Errorf("want a share of %v", want)
 		}
 	}
 }
 
 func TestSyncsHavePriorityWithoutStarvingOtherClasses(t *testing.T) {
-	took, shares := compete(t, &volume{perSecond: 125e6, latency: ms}, 100*ms, turns.Sync, turns.ColdRead, turns.Maintenance)
+	took, shares := compete(t, &volume{perSecond: 125e6, latency: ms}, 100*ms, iopolicy.Sync, iopolicy.ColdRead, iopolicy.Maintenance)
 	if took > 20*ms || shares[0] < 0.7 || slices.Min(shares) < 0.02 {
 		t.Error("want at most 20 ms, a share of 0.7 for the syncs, and 0.02 for each other class")
 	}

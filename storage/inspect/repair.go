@@ -75,11 +75,11 @@ func (r *repair) begin() error { return r.state.BeginRepair(r.fs, r.dir) }
 
 // mark records what the log is about to lose.
 func (r *repair) mark() error {
-	m := mark.Mark{Causes: mark.Repaired}
+	m := incomplete.Mark{Causes: incomplete.Repaired}
 	for _, f := range r.scan.Found {
-		m.Holes = m.Holes.Span(mark.Range{From: f.From, To: f.To})
+		m.Holes = m.Holes.Span(incomplete.Range{From: f.From, To: f.To})
 		if f.To >= r.scan.End() && r.o.AtShutdown == nil {
-			m.Causes |= mark.EndUnknown
+			m.Causes |= incomplete.EndUnknown
 		}
 	}
 	if err := files.MakeDir(r.fs, r.dir); err != nil {

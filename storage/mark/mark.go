@@ -1,4 +1,4 @@
-// Package mark holds the one fact that says whether a replica's log is whole. It is pure; package
+// Package incomplete holds the one fact that says whether a replica's log is whole. It is pure; package
 // commitlog stores a Mark as the name of an empty file in the partition's directory.
 //
 // Whatever may have taken records from a log adds a cause to its mark. A marked log is no proof of
@@ -11,7 +11,7 @@
 //
 // Followers take the LossPoint from their leader. So a replica that returns much later, and to another
 // leader, still learns that what it is told to drop may be the last copy.
-package mark
+package incomplete
 
 import (
 	"fmt"

@@ -1,8 +1,8 @@
-// Package advice tests that the fixes of `kctl doctor` work. Each test brings a state about on
+// Package doctorfixes tests that the fixes of `kctl doctor` work. Each test brings a state about on
 // broker processes, follows the fix as it is printed, and goes on as the user would.
 //
 // The names are those that a command line takes worst: "-a.b" looks like a flag and like a pattern.
-package advice
+package doctorfixes
 
 import (
 	"encoding/json"

@@ -34,9 +34,9 @@ type backup struct {
 
 func (s *testCluster) openBackup(name string) backup {
 	s.T.Helper()
-	parsed, err := points.ParseName(name)
+	parsed, err := backupstore.ParseName(name)
 	s.Must(err)
-	p, err := points.Read(s.Ctx(), s.store, parsed)
+	p, err := backupstore.Read(s.Ctx(), s.store, parsed)
 	s.Must(err)
 	return backup{s, p}
 }
@@ -85,7 +85,7 @@ func (b backup) eachBatch(cut archive.BackupRange, each func(batch.Batch)) {
 	if cut.Start == cut.End {
 		return
 	}
-	ctx, p := b.Ctx(), stored.Partition{Store: b.store, ID: cut.PartitionID}
+	ctx, p := b.Ctx(), storereader.Partition{Store: b.store, ID: cut.PartitionID}
 	c, err := p.Catalog(ctx, cut.Pointer.Catalog)
 	b.Must(err)
 	if c.End != cut.End {
@@ -116,17 +116,17 @@ func (b backup) recordsOf(of batch.Batch) (records []backedUpRecord) {
 	return records
 }
 
-func (s *testCluster) listBackups() []private.Backup {
+func (s *testCluster) listBackups() []kctlmsg.Backup {
 	s.T.Helper()
-	a, err := callController(s, private.ListBackups, private.ListBackupsRequest{})
+	a, err := callController(s, kctlmsg.ListBackups, kctlmsg.ListBackupsRequest{})
 	s.Must(err)
 	return a.Backups
 }
 
 func (s *testCluster) verifyBackup(name string) {
 	s.T.Helper()
-	for q := (private.VerifyBackupRequest{Backup: name, Deep: true}); ; {
-		a, err := callController(s, private.VerifyBackup, q)
+	for q := (kctlmsg.VerifyBackupRequest{Backup: name, Deep: true}); ; {
+		a, err := callController(s, kctlmsg.VerifyBackup, q)
 		s.Must(err)
 		if len(a.Problems) > 0 {
 			s.T.Fatalf("backup %s: %v", name, a.Problems)
@@ -196,8 +196,8 @@ func (b backup) checkTable() (records int, end int64) {
 // In every backup of a compacted topic, deleted keys stay deleted and live ones exist.
 func TestBackupsOfACompactedTopicAreConsistentAndGCLeavesNoGarbage(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startCluster(t, 1, rig.Set("karst.store.sweep.interval.ms=200"),
-		rig.Set("log.cleaner.backoff.ms=10"))
+	s := startCluster(t, 1, testcluster.Set("karst.store.sweep.interval.ms=200"),
+		testcluster.Set("log.cleaner.backoff.ms=10"))
 	s.CreateTopic("table", 1, "cleanup.policy=compact", "segment.ms=10", "min.cleanable.dirty.ratio=0",
 		"delete.retention.ms=0", "karst.backup=true")
 	s.CreateTopic("dropped", 1, "karst.backup=true")
@@ -222,14 +222,14 @@ func TestBackupsOfACompactedTopicAreConsistentAndGCLeavesNoGarbage(t *testing.T)
 	for _, name := range names { // each deletion moves the horizon
 		s.verifyBackup(name)
 		s.openBackup(name).checkTable()
-		_, err := callController(s, private.DeleteBackup, private.DeleteBackupRequest{Backup: name})
+		_, err := callController(s, kctlmsg.DeleteBackup, kctlmsg.DeleteBackupRequest{Backup: name})
 		s.Must(err)
 	}
 	s.Eventually(func() error {
 		last = s.createCompleteBackup().Name
 		for _, p := range s.listBackups() {
 			if p.Name != last { // the sweep may be faster with an interim point
-				_, _ = callController(s, private.DeleteBackup, private.DeleteBackupRequest{Backup: p.Name})
+				_, _ = callController(s, kctlmsg.DeleteBackup, kctlmsg.DeleteBackupRequest{Backup: p.Name})
 			}
 		}
 		if got, want := s.list(archive.TopicsPrefix), s.openBackup(last).objects(); !slices.Equal(got, want) {
@@ -244,7 +244,7 @@ func TestBackupsOfACompactedTopicAreConsistentAndGCLeavesNoGarbage(t *testing.T)
 // objects returns the sorted keys that the point lists.
 func (b backup) objects() (keys []string) {
 	for id, p := range b.Pointers() {
-		c, err := stored.Partition{Store: b.store, ID: id}.Catalog(b.Ctx(), p.Catalog)
+		c, err := storereader.Partition{Store: b.store, ID: id}.Catalog(b.Ctx(), p.Catalog)
 		b.Must(err)
 		keys = append(keys, archive.CatalogKey(id, p.Catalog))
 		for _, dataObject := range c.DataObjects {
@@ -257,18 +257,18 @@ func (b backup) objects() (keys []string) {
 
 func TestSecondClusterOnAPrefixNeitherWritesNorDeletes(t *testing.T) {
 	t.Parallel()
-	backedUp := rig.Set("karst.backup=true")
+	backedUp := testcluster.Set("karst.backup=true")
 	first := startCluster(t, 1, backedUp)
 	first.CreateTopic("t", 1)
 	first.fill("t", 0, 0, 30)
 	savedBackup, objects := first.createCompleteBackup().Name, first.list("")
 
-	second := startClusterOn(t, first.where, 1, backedUp, rig.Set("karst.store.sweep.interval.ms=10"))
+	second := startClusterOn(t, first.where, 1, backedUp, testcluster.Set("karst.store.sweep.interval.ms=10"))
 	second.CreateTopic("t", 1)
 	second.fill("t", 0, 0, 30)
-	_, create := callController(second, private.CreateBackup, private.CreateBackupRequest{Ticket: "a"})
-	_, claim := callController(second, private.ClaimStore, private.ClaimStoreRequest{})
-	_, remove := callController(second, private.DeleteBackup, private.DeleteBackupRequest{Backup: savedBackup})
+	_, create := callController(second, kctlmsg.CreateBackup, kctlmsg.CreateBackupRequest{Ticket: "a"})
+	_, claim := callController(second, kctlmsg.ClaimStore, kctlmsg.ClaimStoreRequest{})
+	_, remove := callController(second, kctlmsg.DeleteBackup, kctlmsg.DeleteBackupRequest{Backup: savedBackup})
 	for _, err := range []error{create, claim, remove} {
 		if !strings.Contains(fmt.Sprint(err), "belongs to cluster") {
 			t.Errorf("the second cluster said %v", err)
@@ -289,7 +289,7 @@ func TestSecondClusterOnAPrefixNeitherWritesNorDeletes(t *testing.T) {
 func TestRecoveredClusterRegainsTieredRecordsByClaimingTheStore(t *testing.T) {
 	testkit.SlowParallel(t)
 	dir, old := t.TempDir(), filepath.Join(t.TempDir(), "raft")
-	s := startCluster(t, 1, rig.OnDisk(dir), rig.Set("karst.store.sweep.interval.ms=100"))
+	s := startCluster(t, 1, testcluster.OnDisk(dir), testcluster.Set("karst.store.sweep.interval.ms=100"))
 	s.CreateTopic("t", 1, tiered, keepsNone)
 	s.fill("t", 0, 0, 40)
 	s.awaitTiered("t", 0, 40)
@@ -311,7 +311,7 @@ func TestRecoveredClusterRegainsTieredRecordsByClaimingTheStore(t *testing.T) {
 		}
 		return nil
 	})
-	if a, err := callController(s, private.ClaimStore, private.ClaimStoreRequest{}); err != nil || a.Partitions != 1 {
+	if a, err := callController(s, kctlmsg.ClaimStore, kctlmsg.ClaimStoreRequest{}); err != nil || a.Partitions != 1 {
 		t.Fatalf("claim: %+v, %v", a, err)
 	}
 	s.awaitOwner()

@@ -178,10 +178,10 @@ func (b backup) checkCopiedTransfers(group string) {
 // A complete backup has each transaction whole or not at all, and groups go on exactly once.
 func TestBackupsHaveWholeTransactionsEvenIfTheControllerStops(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startCluster(t, 3, rig.Set("karst.backup=true"),
-		rig.Set("group.initial.rebalance.delay.ms=0"),
-		rig.Set("karst.store.upload.interval.ms=3600000"),
-		rig.Set("karst.store.piece.bytes=1048576"))
+	s := startCluster(t, 3, testcluster.Set("karst.backup=true"),
+		testcluster.Set("group.initial.rebalance.delay.ms=0"),
+		testcluster.Set("karst.store.upload.interval.ms=3600000"),
+		testcluster.Set("karst.store.piece.bytes=1048576"))
 	s.CreateTopic("transfers", transferPartitions)
 	old := kversion.Stable()
 	old.SetMaxKeyVersion(kmsg.Produce.Int16(), 10)
@@ -247,15 +247,15 @@ func (s *testCluster) stopControllerDuringBackup() {
 	controller := s.controller()
 	uploading, stopped := make(chan struct{}), make(chan struct{})
 	arrived := sync.OnceFunc(func() { close(uploading) })
-	s.s3.SetFaults(func(q objectstest.Request) (f objectstest.Fault) {
-		if q.Op == objects.Put && strings.HasSuffix(q.Name, ".piece") {
+	s.s3.SetFaults(func(q objstoretest.Request) (f objstoretest.Fault) {
+		if q.Op == objstore.Put && strings.HasSuffix(q.Name, ".piece") {
 			arrived()
 			f.Hold, f.Late = stopped, true
 		}
 		return f
 	})
 	s.Eventually(func() error {
-		_, err := callController(s, private.CreateBackup, private.CreateBackupRequest{Ticket: rand.Text()})
+		_, err := callController(s, kctlmsg.CreateBackup, kctlmsg.CreateBackupRequest{Ticket: rand.Text()})
 		select {
 		case <-uploading:
 			return err

@@ -29,15 +29,15 @@ func TestStartupWithAWrongClockDeletesNothingFromTheStore(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			testkit.SlowParallel(t)
 			var shift atomic.Int64
-			s := startCluster(t, 1, rig.OnDisk(t.TempDir()), rig.Set("karst.backup=true"),
-				rig.Set("karst.store.sweep.interval.ms=100"),
-				rig.Clock(func() time.Time { return time.Now().Add(time.Duration(shift.Load())) }))
+			s := startCluster(t, 1, testcluster.OnDisk(t.TempDir()), testcluster.Set("karst.backup=true"),
+				testcluster.Set("karst.store.sweep.interval.ms=100"),
+				testcluster.Clock(func() time.Time { return time.Now().Add(time.Duration(shift.Load())) }))
 			s.CreateTopic("tiered", 1, tiered, keepsNone)
 			s.CreateTopic("late", 1, tiered, "remote.copy.lag.ms=3600000", "karst.backup=false")
 			s.fill("tiered", 0, 0, 50)
 			s.fill("late", 0, 0, 50)
 			s.awaitTiered("tiered", 0, 50)
-			made := []private.Backup{s.createCompleteBackup(), s.createCompleteBackup()}
+			made := []kctlmsg.Backup{s.createCompleteBackup(), s.createCompleteBackup()}
 
 			s.Brokers[0].Stop()
 			shift.Store(int64(off))

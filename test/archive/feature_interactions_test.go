@@ -34,13 +34,13 @@ import (
 // operator is what kctl uses.
 func (s *testCluster) operator() *archiveops.Client {
 	return &archiveops.Client{
-		Kafka: s.Client, Admin: s.Admin, Timeout: rig.Timeout, Now: time.Now, Warn: s.T.Logf,
+		Kafka: s.Client, Admin: s.Admin, Timeout: testcluster.Timeout, Now: time.Now, Warn: s.T.Logf,
 	}
 }
 
 // startWithAuth starts a broker that asks for logins. The site's client is the super user.
 func startWithAuth(t *testing.T, where map[string]string, pairs ...string) *testCluster {
-	s := startClusterOn(t, where, 1, restorable(rig.Set(append(pairs,
+	s := startClusterOn(t, where, 1, restorable(testcluster.Set(append(pairs,
 		"listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT", "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256",
 		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 		"karst.admin.user=root", "karst.admin.password=root-secret", "delegation.token.secret.key=key",
@@ -66,7 +66,7 @@ func TestRestoredTokenAuthenticatesAndEveryChangeIsAudited(t *testing.T) {
 
 	audit := filepath.Join(t.TempDir(), "audit.log")
 	s := startWithAuth(t, old.where, "karst.audit.log="+audit)
-	s.restore(private.RestoreRequest{TakeOver: true})
+	s.restore(kctlmsg.RestoreRequest{TakeOver: true})
 	holder := scram.Auth{User: token.TokenID, Pass: base64.StdEncoding.EncodeToString(token.HMAC), IsToken: true}
 	c := s.NewClient(kgo.SASL(holder.AsSha256Mechanism()))
 	s.Must(c.ProduceSync(s.Ctx(), &kgo.Record{Topic: "t"}).FirstErr())
@@ -74,11 +74,11 @@ func TestRestoredTokenAuthenticatesAndEveryChangeIsAudited(t *testing.T) {
 	// The audit log has the decision on the permission, whether the request then succeeds or not.
 	for user, allowed := range map[string]bool{"root": true, "ann": false} {
 		b, ctx := s.clientOf(user).SeedBrokers()[0], s.Ctx()
-		_, _ = private.CreateBackup.Call(ctx, b, private.CreateBackupRequest{Ticket: "ticket"})
-		_, _ = private.DeleteBackup.Call(ctx, b, private.DeleteBackupRequest{Backup: savedBackup.Name})
-		_, _ = private.ClaimStore.Call(ctx, b, private.ClaimStoreRequest{})
-		_, _ = private.StartRestore.Call(ctx, b, private.RestoreRequest{Topic: "no-such-topic"})
-		_, _ = private.CancelRestore.Call(ctx, b, private.CancelRestoreRequest{ID: "no-such-restore"})
+		_, _ = kctlmsg.CreateBackup.Call(ctx, b, kctlmsg.CreateBackupRequest{Ticket: "ticket"})
+		_, _ = kctlmsg.DeleteBackup.Call(ctx, b, kctlmsg.DeleteBackupRequest{Backup: savedBackup.Name})
+		_, _ = kctlmsg.ClaimStore.Call(ctx, b, kctlmsg.ClaimStoreRequest{})
+		_, _ = kctlmsg.StartRestore.Call(ctx, b, kctlmsg.RestoreRequest{Topic: "no-such-topic"})
+		_, _ = kctlmsg.CancelRestore.Call(ctx, b, kctlmsg.CancelRestoreRequest{ID: "no-such-restore"})
 		for request, detail := range map[string]string{
 			"CreateBackup": "ticket", "DeleteBackup": savedBackup.Name, "ClaimStore": "",
 			"StartRestore": "no-such-topic", "CancelRestore": "no-such-restore",
@@ -100,14 +100,14 @@ func TestRestoredTokenAuthenticatesAndEveryChangeIsAudited(t *testing.T) {
 func TestSupportBundleHasNoObjectStoreSecrets(t *testing.T) {
 	t.Parallel()
 	key := strings.Repeat("5e", 32)
-	s := startCluster(t, 1, restorable(rig.Set("karst.store.key="+key))...)
+	s := startCluster(t, 1, restorable(testcluster.Set("karst.store.key="+key))...)
 	s.where["karst.store.key"] = key
-	s.s3.SetFault(objectstest.Fault{Err: objects.ErrDenied})
+	s.s3.SetFault(objstoretest.Fault{Err: objstore.ErrDenied})
 	s.CreateTopic("t", 1, tiered)
 	s.Produce("t", 0, "a")
 	s.Eventually(func() error {
 		status := fmt.Sprint(s.describe("t"))
-		return testkit.ErrorUnless(strings.Contains(status, objects.ErrDenied.Error()), "the status is %s", status)
+		return testkit.ErrorUnless(strings.Contains(status, objstore.ErrDenied.Error()), "the status is %s", status)
 	})
 
 	c, bundle := s.operator(), &ops.Bundle{}
@@ -136,19 +136,19 @@ func TestRestoreFromAReadOnlyStore(t *testing.T) {
 	old.fill("t", 0, 0, 30)
 	old.createCompleteBackup()
 	old.loseCluster()
-	old.s3.SetFault(objectstest.Fault{Err: objects.ErrDenied}, objects.Put, objects.Delete)
+	old.s3.SetFault(objstoretest.Fault{Err: objstore.ErrDenied}, objstore.Put, objstore.Delete)
 
 	from := old.where["karst.store"]
 	delete(old.where, "karst.store")
-	var opts []rig.Option
+	var opts []testcluster.Option
 	for name, value := range old.where {
-		opts = append(opts, rig.Set(name+"="+value))
+		opts = append(opts, testcluster.Set(name+"="+value))
 	}
 	s := startClusterOn(t, nil, 1, opts...)
-	s.restore(private.RestoreRequest{From: from})
+	s.restore(kctlmsg.RestoreRequest{From: from})
 	s.checkFilled("t", 0, 0, 30)
 
-	plan, err := s.startRestore(private.RestoreRequest{From: from, Topic: "t", As: "u", DryRun: true})
+	plan, err := s.startRestore(kctlmsg.RestoreRequest{From: from, Topic: "t", As: "u", DryRun: true})
 	s.Must(errors.Join(err, s.operator().CheckDiskSpace(s.Ctx(), plan.Topics)))
 	s.AlterConfigs("", "karst.disk.reserve=1024TiB")
 	s.Eventually(func() error {
@@ -160,7 +160,7 @@ func TestRestoreFromAReadOnlyStore(t *testing.T) {
 func TestReadOnlyDirectoryIsVerifiedAndRestored(t *testing.T) {
 	testkit.SlowParallel(t)
 	root := t.TempDir()
-	old := startClusterOn(t, rig.ParseSettings("karst.store=file://"+root), 1, restorable()...)
+	old := startClusterOn(t, testcluster.ParseSettings("karst.store=file://"+root), 1, restorable()...)
 	old.CreateTopic("t", 1)
 	old.fill("t", 0, 0, 30)
 	old.createCompleteBackup()
@@ -179,12 +179,12 @@ func TestReadOnlyDirectoryIsVerifiedAndRestored(t *testing.T) {
 	direct, err := archiveops.OpenDirect(store, nil)
 	old.Must(err)
 	defer direct.Close()
-	v, err := archiveops.Verify(old.Ctx(), direct, private.VerifyBackupRequest{Deep: true}, func(archiveops.Progress) {})
+	v, err := archiveops.Verify(old.Ctx(), direct, kctlmsg.VerifyBackupRequest{Deep: true}, func(archiveops.Progress) {})
 	if err != nil || v.Objects == 0 || len(v.Problems) > 0 {
 		t.Errorf("verified %+v, %v", v, err)
 	}
 	s := startClusterOn(t, nil, 1)
-	s.restore(private.RestoreRequest{From: store.URL})
+	s.restore(kctlmsg.RestoreRequest{From: store.URL})
 	s.checkFilled("t", 0, 0, 30)
 }
 
@@ -202,7 +202,7 @@ func TestExactRestoreOfATopicWhoseBackupBeganLater(t *testing.T) {
 		s.Must(s.Client.ProduceSync(s.Ctx(), r).FirstErr())
 	}
 	s.createCompleteBackup()
-	s.restore(private.RestoreRequest{Topic: "t", As: "u", AtMs: at, Exact: true})
+	s.restore(kctlmsg.RestoreRequest{Topic: "t", As: "u", AtMs: at, Exact: true})
 	s.wantValues("u", "a", "b")
 }
 
@@ -210,7 +210,7 @@ func TestExactRestoreOfATopicWhoseBackupBeganLater(t *testing.T) {
 func TestTieringScrubbingAndRestoreUnderTheSmallestMemoryLimit(t *testing.T) {
 	testkit.SlowParallel(t)
 	const recordBytes = 5 << 19
-	s := startClusterOn(t, directory(t), 1, restorable(rig.Set("karst.memory.limit=128MiB",
+	s := startClusterOn(t, directory(t), 1, restorable(testcluster.Set("karst.memory.limit=128MiB",
 		"karst.store.piece.bytes=67108864", "karst.store.block.bytes=1048576", "karst.scrub.interval.ms=1000",
 		"karst.scrub.bytes.per.second=1000000000", "message.max.bytes=4000000"))...)
 	s.CreateTopic("t", 1, tiered, keepsNone, "segment.bytes=4000000")
@@ -227,12 +227,12 @@ func TestTieringScrubbingAndRestoreUnderTheSmallestMemoryLimit(t *testing.T) {
 		scrubbed := s.Metric(0, "karst_storage_scrubbed_bytes_total", "")
 		return testkit.ErrorUnless(scrubbed > 2*recordBytes, "nothing is scrubbed")
 	})
-	logs, err := private.DescribeLogs.Call(s.Ctx(), s.Client.SeedBrokers()[0], private.Empty{})
+	logs, err := kctlmsg.DescribeLogs.Call(s.Ctx(), s.Client.SeedBrokers()[0], kctlmsg.Empty{})
 	s.Must(err)
 	if len(logs.Logs) > 0 {
 		t.Errorf("the scrubber has found %+v", logs.Logs)
 	}
-	s.restore(private.RestoreRequest{Topic: "t", As: "u"})
+	s.restore(kctlmsg.RestoreRequest{Topic: "t", As: "u"})
 	for i, r := range s.Records("u", 0, 3) {
 		if bytes.Count(r.Value, []byte{byte(i)}) != recordBytes {
 			t.Errorf("record %d differs", i)
@@ -243,13 +243,13 @@ func TestTieringScrubbingAndRestoreUnderTheSmallestMemoryLimit(t *testing.T) {
 // As a busy Kafka Streams application does, it goes on and purges whenever a piece is uploaded.
 func TestFrequentDeleteRecordsDoesNotPreventCompleteBackups(t *testing.T) {
 	t.Parallel()
-	s := startCluster(t, 1, restorable(rig.Set("karst.store.upload.interval.ms=3600000"))...)
+	s := startCluster(t, 1, restorable(testcluster.Set("karst.store.upload.interval.ms=3600000"))...)
 	s.CreateTopic("repartition", 1, "retention.ms=-1")
 	s.Produce("repartition", 0, "first")
 	var purging sync.WaitGroup
 	ctx, app := s.Ctx(), s.NewClient() // the site's client waits for the backup
-	s.s3.SetFaults(func(q objectstest.Request) (none objectstest.Fault) {
-		if q.Op != objects.Put || !strings.HasSuffix(q.Name, ".piece") {
+	s.s3.SetFaults(func(q objstoretest.Request) (none objstoretest.Fault) {
+		if q.Op != objstore.Put || !strings.HasSuffix(q.Name, ".piece") {
 			return none
 		}
 		purging.Go(func() {
@@ -262,7 +262,7 @@ func TestFrequentDeleteRecordsDoesNotPreventCompleteBackups(t *testing.T) {
 				t.Error(err)
 			}
 		})
-		return objectstest.Fault{Delay: 100 * time.Millisecond} // for the request to arrive
+		return objstoretest.Fault{Delay: 100 * time.Millisecond} // for the request to arrive
 	})
 	savedBackup := s.createCompleteBackup()
 	s.s3.SetFaults(nil)

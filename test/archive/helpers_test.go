@@ -26,14 +26,14 @@ const (
 
 // testCluster is a cluster with a store and a client. Its methods fail the test on any error.
 type testCluster struct {
-	rig.Cluster
+	testcluster.Cluster
 	s3    *s3test.Server // sets faults and counts the brokers' requests; nil after startClusterOn
-	store objects.Store  // the test's own way into the store: it meets no fault
+	store objstore.Store // the test's own way into the store: it meets no fault
 	where map[string]string
 }
 
 // startCluster starts n brokers on an S3 server of their own, and waits until they may upload.
-func startCluster(t *testing.T, n int, opts ...rig.Option) *testCluster {
+func startCluster(t *testing.T, n int, opts ...testcluster.Option) *testCluster {
 	t.Helper()
 	server := s3test.Start(t)
 	s := startClusterOn(t, server.Settings(), n, opts...)
@@ -50,7 +50,7 @@ func directory(t *testing.T) map[string]string {
 // startClusterOn starts n brokers on the store that where names, such as another site's; nil is no
 // store. It does not wait for a claim. Pieces have 4 KiB, records wait 50 ms for an upload, and
 // points are made only on request. The caller's options come last, and win.
-func startClusterOn(t *testing.T, where map[string]string, n int, opts ...rig.Option) *testCluster {
+func startClusterOn(t *testing.T, where map[string]string, n int, opts ...testcluster.Option) *testCluster {
 	t.Helper()
 	all := []string{
 		"karst.store.piece.bytes=4096", "karst.store.block.bytes=1024", "karst.store.upload.interval.ms=50",
@@ -63,7 +63,7 @@ func startClusterOn(t *testing.T, where map[string]string, n int, opts ...rig.Op
 	if where != nil {
 		s.store = s3test.Open(t, where)
 	}
-	s.Cluster = rig.Start(t, n, rig.Loopback, rig.Lightweight, rig.Set(all...), rig.Combine(opts...))
+	s.Cluster = testcluster.Start(t, n, testcluster.Loopback, testcluster.Lightweight, testcluster.Set(all...), testcluster.Combine(opts...))
 	return s
 }
 
@@ -137,13 +137,13 @@ func (s *testCluster) awaitOffset(topic string, partition int32, timestamp, want
 }
 
 // describe returns the status of each running broker. With a topic, it has that topic's partitions.
-func (s *testCluster) describe(topic string) (all []private.ArchiveStatus) {
+func (s *testCluster) describe(topic string) (all []kctlmsg.ArchiveStatus) {
 	s.T.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), rig.Timeout)
+	ctx, cancel := context.WithTimeout(context.Background(), testcluster.Timeout)
 	defer cancel()
 	for _, i := range s.Running() {
 		s.Eventually(func() error { // a restart has closed the connection
-			a, err := private.DescribeArchive.Call(ctx, s.Client.SeedBrokers()[i], private.ArchiveRequest{Topic: topic})
+			a, err := kctlmsg.DescribeArchive.Call(ctx, s.Client.SeedBrokers()[i], kctlmsg.ArchiveRequest{Topic: topic})
 			if err == nil {
 				all = append(all, a)
 			}
@@ -154,11 +154,11 @@ func (s *testCluster) describe(topic string) (all []private.ArchiveStatus) {
 }
 
 // controller returns the controller once the brokers agree on one.
-func (s *testCluster) controller() *rig.Broker {
+func (s *testCluster) controller() *testcluster.Broker {
 	s.T.Helper()
-	var claims []private.ArchiveStatus
+	var claims []kctlmsg.ArchiveStatus
 	s.Eventually(func() error {
-		claims = slices.DeleteFunc(s.describe(""), func(a private.ArchiveStatus) bool { return a.Backups == nil })
+		claims = slices.DeleteFunc(s.describe(""), func(a kctlmsg.ArchiveStatus) bool { return a.Backups == nil })
 		return testkit.ErrorUnless(len(claims) == 1, "%d brokers are the controller", len(claims))
 	})
 	return s.Brokers[claims[0].Broker-1]
@@ -178,8 +178,8 @@ func (s *testCluster) awaitOwner() {
 }
 
 // await returns the first status that a partition's leader gives and for which ok holds.
-func (s *testCluster) await(topic string, partition int32, what string, ok func(private.ArchivedPartition) bool,
-) (found private.ArchivedPartition) {
+func (s *testCluster) await(topic string, partition int32, what string, ok func(kctlmsg.ArchivedPartition) bool,
+) (found kctlmsg.ArchivedPartition) {
 	s.T.Helper()
 	s.Eventually(func() error {
 		all := s.describe(topic)
@@ -198,23 +198,23 @@ func (s *testCluster) await(topic string, partition int32, what string, ok func(
 }
 
 // awaitArchived waits until the records below end are in the store.
-func (s *testCluster) awaitArchived(topic string, partition int32, end int64) private.ArchivedPartition {
+func (s *testCluster) awaitArchived(topic string, partition int32, end int64) kctlmsg.ArchivedPartition {
 	s.T.Helper()
 	return s.await(topic, partition, fmt.Sprint("the archived end ", end),
-		func(p private.ArchivedPartition) bool { return p.ArchivedEnd >= end })
+		func(p kctlmsg.ArchivedPartition) bool { return p.ArchivedEnd >= end })
 }
 
 // awaitTiered waits until the records below end have left the leader's disk.
-func (s *testCluster) awaitTiered(topic string, partition int32, end int64) private.ArchivedPartition {
+func (s *testCluster) awaitTiered(topic string, partition int32, end int64) kctlmsg.ArchivedPartition {
 	s.T.Helper()
 	return s.await(topic, partition, fmt.Sprint("the local start ", end),
-		func(p private.ArchivedPartition) bool { return min(p.LocalStart, p.ArchivedEnd) >= end })
+		func(p kctlmsg.ArchivedPartition) bool { return min(p.LocalStart, p.ArchivedEnd) >= end })
 }
 
 // list returns the sorted names of the objects below dir, which is empty or ends in a slash.
 func (s *testCluster) list(dir string) (names []string) {
 	s.T.Helper()
-	s.Must(s.store.List(s.Ctx(), dir, func(o objects.Object) error {
+	s.Must(s.store.List(s.Ctx(), dir, func(o objstore.Object) error {
 		names = append(names, o.Name)
 		return nil
 	}))

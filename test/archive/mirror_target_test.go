@@ -17,8 +17,8 @@ import (
 func TestMirrorIntoATieredTopicResumes(t *testing.T) {
 	testkit.SlowParallel(t)
 	source := startClusterOn(t, nil, 1)
-	s := startClusterOn(t, directory(t), 1, rig.OnDisk(t.TempDir()),
-		rig.Set("mirror.metadata.refresh.interval.ms=100"))
+	s := startClusterOn(t, directory(t), 1, testcluster.OnDisk(t.TempDir()),
+		testcluster.Set("mirror.metadata.refresh.interval.ms=100"))
 	source.CreateTopic("t", 1)
 	source.fill("t", 0, 0, 10)
 	s.mirror(source)
@@ -33,11 +33,11 @@ func TestMirrorIntoATieredTopicResumes(t *testing.T) {
 // mirror creates the mirror m.
 func (s *testCluster) mirror(source *testCluster, pairs ...string) {
 	s.T.Helper()
-	from := rig.ParseSettings(append(pairs, "bootstrap.servers="+source.Addresses()[0])...)
+	from := testcluster.ParseSettings(append(pairs, "bootstrap.servers="+source.Addresses()[0])...)
 	attempts := 0
 	s.Eventually(func() error {
 		attempts++
-		plan, err := private.CreateMirror.Call(s.Ctx(), s.Client, private.CreateMirrorRequest{Name: "m", Settings: from})
+		plan, err := kctlmsg.CreateMirror.Call(s.Ctx(), s.Client, kctlmsg.CreateMirrorRequest{Name: "m", Settings: from})
 		if attempts > 1 && strings.Contains(plan.Reason, "already exists") { // an attempt has lost its answer
 			return nil
 		}
@@ -46,10 +46,10 @@ func (s *testCluster) mirror(source *testCluster, pairs ...string) {
 }
 
 // changeMirror repeats an action on the mirror m until it affects a partition.
-func (s *testCluster) changeMirror(action private.MirrorAction) (a private.ChangeMirrorResponse) {
+func (s *testCluster) changeMirror(action kctlmsg.MirrorAction) (a kctlmsg.ChangeMirrorResponse) {
 	s.T.Helper()
 	s.Eventually(func() (err error) {
-		a, err = private.ChangeMirror.Call(s.Ctx(), s.Client, private.ChangeMirrorRequest{Name: "m", Action: action})
+		a, err = kctlmsg.ChangeMirror.Call(s.Ctx(), s.Client, kctlmsg.ChangeMirrorRequest{Name: "m", Action: action})
 		if err != nil || len(a.Losses) == 0 {
 			return errors.Join(err, fmt.Errorf("%s: %+v", action, a))
 		}
@@ -63,14 +63,14 @@ func TestFailbackKeepsTheArchivedHistory(t *testing.T) {
 	for name, settings := range map[string][]string{"tiered": {tiered, keepsNone}, "backed up": nil} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			main := startClusterOn(t, directory(t), 3, restorable(rig.OnDisk(t.TempDir()))...)
+			main := startClusterOn(t, directory(t), 3, restorable(testcluster.OnDisk(t.TempDir()))...)
 			standby := startClusterOn(t, nil, 1)
 			main.awaitOwner()
 			main.CreateTopic("t", 1, "karst.backup=false") // so that the fork comes to lie within a piece
 			main.fill("t", 0, 0, 52)
 			standby.mirror(main)
 			standby.awaitOffset("t", 0, logEnd, 52)
-			standby.changeMirror(private.MirrorFailover)
+			standby.changeMirror(kctlmsg.MirrorFailover)
 			main.Produce("t", 0, "never copied")
 			main.AlterConfigs("t", append(settings, "karst.backup=true")...)
 			main.awaitArchived("t", 0, 53)
@@ -82,7 +82,7 @@ func TestFailbackKeepsTheArchivedHistory(t *testing.T) {
 			standby.Must(errors.Join(err, trimmed.Error()))
 
 			main.mirror(standby)
-			if l := main.changeMirror(private.MirrorRecover).Losses[0]; l.From != 52 || l.To != 53 || l.FromScratch {
+			if l := main.changeMirror(kctlmsg.MirrorRecover).Losses[0]; l.From != 52 || l.To != 53 || l.FromScratch {
 				t.Fatalf("the recovery removes %+v", l)
 			}
 			main.awaitArchived("t", 0, 60)
@@ -91,7 +91,7 @@ func TestFailbackKeepsTheArchivedHistory(t *testing.T) {
 				main.checkFilled("t", 0, 0, 60)
 			}
 			main.createCompleteBackup()
-			main.restore(private.RestoreRequest{Topic: "t", As: "restored"})
+			main.restore(kctlmsg.RestoreRequest{Topic: "t", As: "restored"})
 			main.checkFilled("restored", 0, 0, 60)
 		})
 	}

@@ -23,7 +23,7 @@ func TestAbortedRecordsStayHiddenWhenTheMarkerIsManyObjectsLater(t *testing.T) {
 	s := startReadCluster(t, 3)
 	s.CreateTopic("t", 1, tiered, keepsNone)
 	s.reassignTo("t", 2)
-	producer := s.NewClient(kgo.TransactionalID("long"), kgo.TransactionTimeout(10*rig.Timeout))
+	producer := s.NewClient(kgo.TransactionalID("long"), kgo.TransactionTimeout(10*testcluster.Timeout))
 	s.Must(producer.BeginTransaction())
 	s.Must(producer.ProduceSync(s.Ctx(), &kgo.Record{Topic: "t", Value: []byte("aborted")}).FirstErr())
 	s.fill("t", 0, 1, 200)
@@ -32,11 +32,11 @@ func TestAbortedRecordsStayHiddenWhenTheMarkerIsManyObjectsLater(t *testing.T) {
 	s.fill("t", 0, 200, 300)
 	s.awaitTiered("t", 0, 300) // before its first upload, a broker lists the points to check its key
 	var requests atomic.Int32
-	s.s3.SetFaults(func(r objectstest.Request) (f objectstest.Fault) {
-		if r.Op == objects.Get && strings.HasSuffix(r.Name, ".piece") {
+	s.s3.SetFaults(func(r objstoretest.Request) (f objstoretest.Fault) {
+		if r.Op == objstore.Get && strings.HasSuffix(r.Name, ".piece") {
 			requests.Add(1)
-		} else if r.Op == objects.List && strings.HasPrefix(r.Name, archive.BackupsPrefix) {
-			f.Err = objectstest.ErrUnavailable // or a new controller would go on to read a sample of the pieces
+		} else if r.Op == objstore.List && strings.HasPrefix(r.Name, archive.BackupsPrefix) {
+			f.Err = objstoretest.ErrUnavailable // or a new controller would go on to read a sample of the pieces
 		}
 		return f
 	})

@@ -23,7 +23,7 @@ type readCluster struct {
 }
 
 func startReadCluster(t *testing.T, n int, pairs ...string) readCluster {
-	return readCluster{testCluster: startCluster(t, n, rig.Set(pairs...))}.sub(t)
+	return readCluster{testCluster: startCluster(t, n, testcluster.Set(pairs...))}.sub(t)
 }
 
 // sub returns the site for a subtest, with a connection of its own.
@@ -61,11 +61,11 @@ func (s readCluster) keepFrom(topic string, end int64) {
 // blockObjectReads makes reads of the topics' objects hang until the result is called.
 func (s readCluster) blockObjectReads() (release func()) {
 	hold := make(chan struct{})
-	s.s3.SetFaults(func(r objectstest.Request) objectstest.Fault {
+	s.s3.SetFaults(func(r objstoretest.Request) objstoretest.Fault {
 		if r.Op == "get" && strings.HasSuffix(r.Name, ".piece") {
-			return objectstest.Fault{Hold: hold}
+			return objstoretest.Fault{Hold: hold}
 		}
-		return objectstest.Fault{}
+		return objstoretest.Fault{}
 	})
 	s.T.Cleanup(func() { s.s3.SetFaults(nil) })
 	return func() { close(hold) }
@@ -75,7 +75,7 @@ func (s readCluster) blockObjectReads() (release func()) {
 // test.
 func fetchOf(offset int64, topics ...string) *kmsg.FetchRequest {
 	q := kmsg.NewPtrFetchRequest()
-	q.MinBytes, q.MaxWaitMillis = 1, int32(2*rig.Timeout/time.Millisecond)
+	q.MinBytes, q.MaxWaitMillis = 1, int32(2*testcluster.Timeout/time.Millisecond)
 	for _, topic := range topics {
 		p := kmsg.NewFetchRequestTopicPartition()
 		p.FetchOffset, p.PartitionMaxBytes = offset, 1<<20

@@ -27,7 +27,7 @@ func TestEveryKindOfReaderGetsArchivedRecords(t *testing.T) {
 	testkit.SlowParallel(t)
 	sharedCluster := startReadCluster(t, 1, "karst.store.cache.bytes=65536", "karst.console=true", "karst.http.addr=127.0.0.1:0",
 		"share.coordinator.state.topic.num.partitions=1", "errors.deadletterqueue.auto.create.topics.enable=true")
-	sharedCluster.s3.SetFault(objectstest.Fault{Delay: 5 * time.Millisecond}, objects.Get)
+	sharedCluster.s3.SetFault(objstoretest.Fault{Delay: 5 * time.Millisecond}, objstore.Get)
 	for _, c := range []struct {
 		name string
 		read func(readCluster, string)
@@ -48,7 +48,7 @@ func TestEveryKindOfReaderGetsArchivedRecords(t *testing.T) {
 
 func (s readCluster) consumerInASession(topic string) {
 	s.tier(topic, 200, 220)
-	c := s.NewClient(kgo.ConsumeTopics(topic), kgo.FetchMaxWait(2*rig.Timeout), kgo.FetchMaxPartitionBytes(1500))
+	c := s.NewClient(kgo.ConsumeTopics(topic), kgo.FetchMaxWait(2*testcluster.Timeout), kgo.FetchMaxPartitionBytes(1500))
 	s.pollFilled(c, 220)
 }
 
@@ -141,7 +141,7 @@ func (s readCluster) searchesByTime(topic string) {
 func (s readCluster) abortedTransactions(topic string) {
 	s.CreateTopic(topic, 1, tiered, keepsNone)
 	begin := func(id string) *kgo.Client {
-		c := s.NewClient(kgo.TransactionalID(id), kgo.TransactionTimeout(2*rig.Timeout))
+		c := s.NewClient(kgo.TransactionalID(id), kgo.TransactionTimeout(2*testcluster.Timeout))
 		s.Must(c.BeginTransaction())
 		s.Must(c.ProduceSync(s.Ctx(), &kgo.Record{Topic: topic, Value: []byte(id)}).FirstErr())
 		return c
@@ -181,7 +181,7 @@ func (s readCluster) abortedTransactions(topic string) {
 
 func (s readCluster) shareGroupWithDeadLetters(topic string) {
 	group := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: 32, ResourceName: topic}
-	for name, value := range rig.ParseSettings("share.auto.offset.reset=by_duration:PT1H",
+	for name, value := range testcluster.ParseSettings("share.auto.offset.reset=by_duration:PT1H",
 		"errors.deadletterqueue.topic.name=dlq.jobs", "errors.deadletterqueue.copy.record.enable=true") {
 		group.Configs = append(group.Configs, kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: name, Value: &value})
 	}
@@ -192,7 +192,7 @@ func (s readCluster) shareGroupWithDeadLetters(topic string) {
 	s.tier(topic, 60, 70)
 	s.tier("filler", 300, 300)
 
-	worker := s.NewClient(kgo.ShareGroup(topic), kgo.ConsumeTopics(topic), kgo.FetchMaxWait(2*rig.Timeout))
+	worker := s.NewClient(kgo.ShareGroup(topic), kgo.ConsumeTopics(topic), kgo.FetchMaxWait(2*testcluster.Timeout))
 	seen := map[int64]bool{}
 	for ctx := s.Ctx(); len(seen) < 70; {
 		fetches := worker.PollFetches(ctx)
@@ -248,7 +248,7 @@ func (s readCluster) consolePages(topic string) {
 func TestConsumersAndMirrorsSkipTheGapsOfAFormerlyCompactedTopic(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startReadCluster(t, 1, "log.cleaner.backoff.ms=10")
-	target := startClusterOn(t, nil, 1, rig.Set("mirror.metadata.refresh.interval.ms=100"))
+	target := startClusterOn(t, nil, 1, testcluster.Set("mirror.metadata.refresh.interval.ms=100"))
 	s.CreateTopic("t", 1, "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0")
 	for i := range 9 {
 		s.Produce("t", 0, []string{"a", "b", "b", "b", "c", "d", "d", "b", "e"}[i])
@@ -261,20 +261,20 @@ func TestConsumersAndMirrorsSkipTheGapsOfAFormerlyCompactedTopic(t *testing.T) {
 		}
 		return nil
 	})
-	change := func(action private.MirrorAction) {
-		a, err := private.ChangeMirror.Call(s.Ctx(), target.Client, private.ChangeMirrorRequest{Name: "m", Action: action})
+	change := func(action kctlmsg.MirrorAction) {
+		a, err := kctlmsg.ChangeMirror.Call(s.Ctx(), target.Client, kctlmsg.ChangeMirrorRequest{Name: "m", Action: action})
 		s.Must(err)
 		s.Must(a.Err())
 	}
 	s.Eventually(func() error {
-		q := private.CreateMirrorRequest{Name: "m", Settings: rig.ParseSettings("bootstrap.servers=" + s.Addresses()[0])}
-		plan, err := private.CreateMirror.Call(s.Ctx(), target.Client, q)
+		q := kctlmsg.CreateMirrorRequest{Name: "m", Settings: testcluster.ParseSettings("bootstrap.servers=" + s.Addresses()[0])}
+		plan, err := kctlmsg.CreateMirror.Call(s.Ctx(), target.Client, q)
 		s.Must(err)
 		return plan.Err()
 	})
 	s.equal(target.Read("t", 0, len(want)), want)
 
-	change(private.MirrorPause)
+	change(kctlmsg.MirrorPause)
 	s.AlterConfigs("t", "cleanup.policy=delete")
 	s.AlterConfigs("t", tiered, keepsNone)
 	s.awaitTiered("t", 0, 9)
@@ -292,7 +292,7 @@ func TestConsumersAndMirrorsSkipTheGapsOfAFormerlyCompactedTopic(t *testing.T) {
 		s.awaitMetric("karst_archive_read_misses_total", "", func(n float64) bool { return n >= before+more })
 	}
 	release := s.blockObjectReads()
-	change(private.MirrorResume)
+	change(kctlmsg.MirrorResume)
 	awaitMisses(1)
 	s.Produce("t", 0, "g") // a session answers for a partition only if it has changed
 	awaitMisses(10)        // two for each empty fetch; then the mirror has asked for the partition alone

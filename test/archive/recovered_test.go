@@ -19,7 +19,7 @@ import (
 func TestClusterRecoveredFromAnOldDiskSnapshot(t *testing.T) {
 	testkit.SlowParallel(t)
 	where, original, saved := directory(t), t.TempDir(), filepath.Join(t.TempDir(), "copy")
-	s := startClusterOn(t, where, 1, rig.OnDisk(original))
+	s := startClusterOn(t, where, 1, testcluster.OnDisk(original))
 	s.CreateTopic("clicks", 1, tiered, keepsNone)
 	s.CreateTopic("orders", 1, "karst.backup=true")
 	write := func(from, end int64) {
@@ -31,10 +31,10 @@ func TestClusterRecoveredFromAnOldDiskSnapshot(t *testing.T) {
 	}
 	write(0, 1)
 	s.Must(os.CopyFS(saved, os.DirFS(original)))
-	s = startClusterOn(t, where, 1, rig.OnDisk(original))
+	s = startClusterOn(t, where, 1, testcluster.OnDisk(original))
 	write(1, 3)
 
-	s = startClusterOn(t, nil, 1, rig.OnDisk(original))
+	s = startClusterOn(t, nil, 1, testcluster.OnDisk(original))
 	if halted := s.describe("")[0].HaltReason; !strings.Contains(halted, "karst.store is not set") {
 		t.Errorf("without its store, the broker reports %q", halted)
 	}
@@ -42,21 +42,21 @@ func TestClusterRecoveredFromAnOldDiskSnapshot(t *testing.T) {
 
 	_, err := node.RecoverQuorum(saved, false)
 	s.Must(err)
-	s = startClusterOn(t, where, 1, rig.OnDisk(saved))
+	s = startClusterOn(t, where, 1, testcluster.OnDisk(saved))
 	s.Produce("orders", 0, "new")
 	s.Eventually(func() error {
-		a, err := private.DescribeLogs.Call(s.Ctx(), s.Client.SeedBrokers()[0], private.Empty{})
+		a, err := kctlmsg.DescribeLogs.Call(s.Ctx(), s.Client.SeedBrokers()[0], kctlmsg.Empty{})
 		if len(a.Logs) != 1 || !strings.Contains(a.Logs[0].Reason, "kctl store claim") {
 			return fmt.Errorf("the tiered partition does not wait for the claim: %+v, %v", a, err)
 		}
 		return nil
 	})
-	_, err = callController(s, private.ClaimStore, private.ClaimStoreRequest{})
+	_, err = callController(s, kctlmsg.ClaimStore, kctlmsg.ClaimStoreRequest{})
 	s.Must(err)
 	s.fill("clicks", 0, 3, 4)
 	s.awaitTiered("clicks", 0, 4)
 	s.checkFilled("clicks", 0, 0, 4)
-	s.await("orders", 0, "a new archive", func(p private.ArchivedPartition) bool { return p.ArchivedEnd == 2 })
+	s.await("orders", 0, "a new archive", func(p kctlmsg.ArchivedPartition) bool { return p.ArchivedEnd == 2 })
 	if diff := cmp.Diff([]string{"0:" + valueAt(0), "1:new"}, s.Read("orders", 0, 2)); diff != "" {
 		t.Error(diff)
 	}

@@ -23,10 +23,10 @@ import (
 )
 
 // createBackup makes one backup, which may be partial.
-func (s *testCluster) createBackup() private.Backup {
+func (s *testCluster) createBackup() kctlmsg.Backup {
 	s.T.Helper()
-	for q := (private.CreateBackupRequest{Ticket: rand.Text()}); ; {
-		a, err := callController(s, private.CreateBackup, q)
+	for q := (kctlmsg.CreateBackupRequest{Ticket: rand.Text()}); ; {
+		a, err := callController(s, kctlmsg.CreateBackup, q)
 		s.Must(err)
 		if a.Backup != nil {
 			return *a.Backup
@@ -38,7 +38,7 @@ func (s *testCluster) createBackup() private.Backup {
 func (b backup) dataObjectsOf(topic string) map[string]archive.DataObject {
 	t, _ := b.Image.Topic(topic)
 	id, dataObjects := metadata.PartitionID{Topic: t.ID}, map[string]archive.DataObject{}
-	c, err := stored.Partition{Store: b.store, ID: id}.Catalog(b.Ctx(), b.Pointer(id).Catalog)
+	c, err := storereader.Partition{Store: b.store, ID: id}.Catalog(b.Ctx(), b.Pointer(id).Catalog)
 	b.Must(err)
 	for _, p := range c.DataObjects {
 		dataObjects[archive.DataObjectKey(id, p.Name)] = p
@@ -56,9 +56,9 @@ func (s *testCluster) corruptObject(key string, deletes bool) (undo func()) {
 	} else {
 		changed := slices.Clone(object)
 		changed[len(changed)/2] ^= 1
-		s.Must(s.store.Put(s.Ctx(), key, objects.Bytes(changed)))
+		s.Must(s.store.Put(s.Ctx(), key, objstore.Bytes(changed)))
 	}
-	return func() { s.Must(s.store.Put(s.Ctx(), key, objects.Bytes(object))) }
+	return func() { s.Must(s.store.Put(s.Ctx(), key, objstore.Bytes(object))) }
 }
 
 // awaitLoss waits until doctor has a critical finding that begins with a text, and no backup is
@@ -81,7 +81,7 @@ func missingRangeText(topic string, start, end int64) string {
 
 func TestNextBackupIsIntactOrReportsTheLossOfAnyObject(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startCluster(t, 1, rig.Set("log.cleaner.backoff.ms=10"))
+	s := startCluster(t, 1, testcluster.Set("log.cleaner.backoff.ms=10"))
 	s.CreateTopic("old", 1, tiered, keepsNone)
 	s.CreateTopic("txn", 1, "karst.backup=true")
 	s.CreateTopic("table", 1, "cleanup.policy=compact", "segment.ms=10", "min.cleanable.dirty.ratio=0",
@@ -158,8 +158,8 @@ func TestLossFoundByAConsumerSurvivesAControllerChange(t *testing.T) {
 	}
 	s.checkFilled("old", 0, 0, 5)
 	s.Eventually(func() error {
-		q := private.VerifyBackupRequest{Backup: archive.FormatName(first.Name), Deep: true}
-		a, err := callController(s, private.VerifyBackup, q)
+		q := kctlmsg.VerifyBackupRequest{Backup: archive.FormatName(first.Name), Deep: true}
+		a, err := callController(s, kctlmsg.VerifyBackup, q)
 		return testkit.ErrorUnless(err == nil && a.Next == "" && len(a.Problems) == 0, "%+v, %v", a, err)
 	})
 
@@ -170,7 +170,7 @@ func TestLossFoundByAConsumerSurvivesAControllerChange(t *testing.T) {
 	s.AwaitImage()
 	s.fill("unread", 0, 0, 1)
 	s.awaitTiered("unread", 0, 1)
-	_, err = callController(s, private.DeleteBackup, private.DeleteBackupRequest{Backup: archive.FormatName(first.Name)})
+	_, err = callController(s, kctlmsg.DeleteBackup, kctlmsg.DeleteBackupRequest{Backup: archive.FormatName(first.Name)})
 	s.Must(err)
 	for key := range s.openBackup(s.createCompleteBackup().Name).dataObjectsOf("unread") {
 		s.corruptObject(key, false)
@@ -203,7 +203,7 @@ func TestRepairAfterATakeoverUsesNoAbandonedRecords(t *testing.T) {
 	write(a, 1, func(offset int64) string { return valueAt(-offset) })
 	a.loseCluster()
 	s := a.successor(1, restorable()...)
-	s.restore(private.RestoreRequest{TakeOver: true, Backup: archive.FormatName(shared.Name)})
+	s.restore(kctlmsg.RestoreRequest{TakeOver: true, Backup: archive.FormatName(shared.Name)})
 	last := write(s, 1, valueAt)
 
 	wantSound := func(after string) {
@@ -273,7 +273,7 @@ func TestRepairAfterATakeoverUsesNoAbandonedRecords(t *testing.T) {
 func TestDeletionsByALifecycleRuleAreDetectedAndRepaired(t *testing.T) {
 	testkit.SlowParallel(t)
 	server := s3test.StartReal(t)
-	s := startClusterOn(t, server.Settings(), 1, rig.Set("karst.store.sweep.interval.ms=500"))
+	s := startClusterOn(t, server.Settings(), 1, testcluster.Set("karst.store.sweep.interval.ms=500"))
 	s.awaitOwner()
 	s.CreateTopic("old", 1, tiered, keepsNone)
 	s.CreateTopic("t", 2, "karst.backup=true")

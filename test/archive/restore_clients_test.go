@@ -57,7 +57,7 @@ func (s *testCluster) joinStreams(member string) {
 func TestGroupsReplaceTheirOldMembersAfterATakeover(t *testing.T) {
 	testkit.SlowParallel(t)
 	quick := []string{"group.streams.initial.rebalance.delay.ms=0"}
-	old := startClusterOn(t, directory(t), 1, restorable(rig.Set(quick...))...)
+	old := startClusterOn(t, directory(t), 1, restorable(testcluster.Set(quick...))...)
 	old.CreateTopic("t", 1)
 	old.Produce("t", 0, "a", "b")
 	old.commitOffset("consumers", "t", 1)
@@ -71,8 +71,8 @@ func TestGroupsReplaceTheirOldMembersAfterATakeover(t *testing.T) {
 		quick = append(quick, kind+"min.heartbeat.interval.ms=50", kind+"heartbeat.interval.ms=50",
 			kind+"min.session.timeout.ms=300", kind+"session.timeout.ms=300")
 	}
-	s := old.successor(1, restorable(rig.Set(quick...))...)
-	s.restore(private.RestoreRequest{TakeOver: true})
+	s := old.successor(1, restorable(testcluster.Set(quick...))...)
+	s.restore(kctlmsg.RestoreRequest{TakeOver: true})
 	s.joinConsumers("new")
 	s.joinStreams("new")
 	s.wantOffset("consumers", "t", 1)
@@ -120,7 +120,7 @@ func TestProducersOfALostClusterNeitherLoseNorDuplicateRecords(t *testing.T) {
 	s.loseCluster()
 
 	s = s.successor(1, restorable()...)
-	s.restore(private.RestoreRequest{TakeOver: true})
+	s.restore(kctlmsg.RestoreRequest{TakeOver: true})
 	address.Store(&s.Addresses()[0])
 	s.Produce("plain", 0, "c") // the first producer id of this cluster
 	s.Must(errors.Join(write(level, "d"), write(ahead, "e")))

@@ -28,7 +28,7 @@ import (
 )
 
 // successor starts a new, empty cluster on the store of s.
-func (s *testCluster) successor(n int, opts ...rig.Option) *testCluster {
+func (s *testCluster) successor(n int, opts ...testcluster.Option) *testCluster {
 	s.T.Helper()
 	next := startClusterOn(s.T, s.where, n, opts...)
 	next.s3 = s.s3
@@ -43,10 +43,10 @@ func (s *testCluster) loseCluster() {
 }
 
 // imageAt returns the metadata in a point.
-func (s *testCluster) imageAt(p private.Backup) *metadata.Image {
+func (s *testCluster) imageAt(p kctlmsg.Backup) *metadata.Image {
 	s.T.Helper()
 	name, _ := archive.ParseName(p.Name)
-	savedBackup, err := points.Read(s.Ctx(), s.store, name)
+	savedBackup, err := backupstore.Read(s.Ctx(), s.store, name)
 	s.Must(err)
 	return savedBackup.Image
 }
@@ -54,7 +54,7 @@ func (s *testCluster) imageAt(p private.Backup) *metadata.Image {
 func (s *testCluster) wantNoBackup() {
 	s.T.Helper()
 	s.Eventually(func() error {
-		a, err := callController(s, private.CreateBackup, private.CreateBackupRequest{Ticket: "refused"})
+		a, err := callController(s, kctlmsg.CreateBackup, kctlmsg.CreateBackupRequest{Ticket: "refused"})
 		if a.Backup != nil {
 			s.T.Fatalf("a cluster that does not own the store has made the backup %+v", a.Backup)
 		} else if err == nil {
@@ -73,7 +73,7 @@ func (s *testCluster) addUser(name, password string) {
 
 func TestTakeoverRestoresAWholeCluster(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startCluster(t, 1, restorable(rig.Set("log.retention.hours=-1"))...)
+	old := startCluster(t, 1, restorable(testcluster.Set("log.retention.hours=-1"))...)
 	old.CreateTopic("hot", 2, "leader.replication.throttled.replicas=0:1")
 	old.CreateTopic("cold", 1, tiered, keepsNone)
 	old.CreateTopic("scratch", 1, "karst.backup=false")
@@ -102,7 +102,7 @@ func TestTakeoverRestoresAWholeCluster(t *testing.T) {
 			}},
 			metadata.SetConfigs{
 				Resource: metadata.Resource{Type: metadata.ResourceBroker, Name: "1"},
-				Set:      rig.ParseSettings("message.max.bytes=99"),
+				Set:      testcluster.ParseSettings("message.max.bytes=99"),
 			},
 		}
 	})
@@ -110,19 +110,19 @@ func TestTakeoverRestoresAWholeCluster(t *testing.T) {
 	hot, cold := old.detailOf("hot"), old.idOf("cold")
 	old.loseCluster()
 
-	s := old.successor(3, restorable(rig.Set("offsets.topic.num.partitions=3"))...)
+	s := old.successor(3, restorable(testcluster.Set("offsets.topic.num.partitions=3"))...)
 	s.addUser("root", "new")
 	s.AlterConfigs("", "message.max.bytes=4321")
 	s.CreateTopic("early", 1)
 	s.commitOffset("early", "early", 0)
-	s.wantRestoreRejected(private.RestoreRequest{TakeOver: true}, "such as early")
+	s.wantRestoreRejected(kctlmsg.RestoreRequest{TakeOver: true}, "such as early")
 	s.dropTopic("early")
-	plan := s.restore(private.RestoreRequest{TakeOver: true})
+	plan := s.restore(kctlmsg.RestoreRequest{TakeOver: true})
 	if plan.Users != 1 || plan.ACLs != 1 || plan.Quotas != 1 || plan.Tokens != 1 || plan.Topics[2].CopyBytes != 0 {
 		t.Errorf("the plan is %+v", plan)
 	}
 	s.wantNote(plan.Notes, "scratch was not backed up")
-	listed, err := points.List(s.Ctx(), s.store)
+	listed, err := backupstore.List(s.Ctx(), s.store)
 	s.Must(err)
 	if listed[len(listed)-1].Generation != 2 {
 		t.Errorf("the new generation has no point: %+v", listed)
@@ -132,7 +132,7 @@ func TestTakeoverRestoresAWholeCluster(t *testing.T) {
 	if now.ID != hot.ID || s.idOf("cold") != cold || now.Partitions[0].LeaderEpoch < hot.Partitions[0].LeaderEpoch+10_000 {
 		t.Errorf("hot was %+v and is %+v", hot, now)
 	}
-	for name, want := range rig.ParseSettings("retention.ms=-1", "segment.bytes=2000000", "max.message.bytes=1234",
+	for name, want := range testcluster.ParseSettings("retention.ms=-1", "segment.bytes=2000000", "max.message.bytes=1234",
 		"leader.replication.throttled.replicas=") {
 		if got := s.settingOf("hot", name); got != want {
 			t.Errorf("%s is %q, want %q", name, got, want)
@@ -153,7 +153,7 @@ func TestTakeoverRestoresAWholeCluster(t *testing.T) {
 	s.loseCluster()
 
 	third := old.successor(1, restorable()...)
-	third.restore(private.RestoreRequest{TakeOver: true})
+	third.restore(kctlmsg.RestoreRequest{TakeOver: true})
 	third.checkFilled("cold", 0, 0, 100)
 	if got := third.Records("cold", 0, 101)[100]; string(got.Value) != "new" {
 		t.Errorf("after the first cluster's records comes %q", got.Value)
@@ -195,10 +195,10 @@ func TestRestoreOfABackupOlderThanRetention(t *testing.T) {
 	old.loseCluster()
 	objects := old.list("")
 
-	s := startClusterOn(t, nil, 1, rig.Clock(func() time.Time { return time.Now().Add(age) }),
-		rig.Set("offsets.retention.check.interval.ms=20"))
-	s.wantRestoreRejected(private.RestoreRequest{}, "has no object store")
-	s.wantNote(s.restore(private.RestoreRequest{From: old.where["karst.store"]}).Notes, "added to retention.ms")
+	s := startClusterOn(t, nil, 1, testcluster.Clock(func() time.Time { return time.Now().Add(age) }),
+		testcluster.Set("offsets.retention.check.interval.ms=20"))
+	s.wantRestoreRejected(kctlmsg.RestoreRequest{}, "has no object store")
+	s.wantNote(s.restore(kctlmsg.RestoreRequest{From: old.where["karst.store"]}).Notes, "added to retention.ms")
 	if ms, _ := strconv.ParseInt(s.settingOf("t", "retention.ms"), 10, 64); ms < (age + time.Hour).Milliseconds() {
 		t.Errorf("retention.ms is %d", ms)
 	}
@@ -237,10 +237,10 @@ func TestRestoreFromAnEncryptedStore(t *testing.T) {
 	old.loseCluster()
 
 	wrong := startClusterOn(t, sealed(old.where, "2"), 1)
-	wrong.wantRestoreRejected(private.RestoreRequest{TakeOver: true}, savedBackup.Name+" cannot be read")
-	wrong.wantRestoreRejected(private.RestoreRequest{TakeOver: true}, "a key that is not in karst.store.key")
+	wrong.wantRestoreRejected(kctlmsg.RestoreRequest{TakeOver: true}, savedBackup.Name+" cannot be read")
+	wrong.wantRestoreRejected(kctlmsg.RestoreRequest{TakeOver: true}, "a key that is not in karst.store.key")
 	s := old.successor(1, restorable()...)
-	s.restore(private.RestoreRequest{TakeOver: true})
+	s.restore(kctlmsg.RestoreRequest{TakeOver: true})
 	s.checkFilled("t", 0, 0, 30)
 }
 
@@ -267,14 +267,14 @@ func TestTakeoverFailsOnAMissingDataObject(t *testing.T) {
 	fails := func(topic string) (id string, repairObject func()) {
 		whole, err := s.store.Get(s.Ctx(), dataObjects[topic])
 		s.Must(errors.Join(err, s.store.Delete(s.Ctx(), dataObjects[topic])))
-		plan, err := s.startRestore(private.RestoreRequest{TakeOver: true})
+		plan, err := s.startRestore(kctlmsg.RestoreRequest{TakeOver: true})
 		s.Must(err)
-		s.wantNote(s.restoreEnds(plan.ID, private.RestoreFailed).Errors, dataObjects[topic])
-		return plan.ID, func() { s.Must(s.store.Put(s.Ctx(), dataObjects[topic], objects.Bytes(whole))) }
+		s.wantNote(s.restoreEnds(plan.ID, kctlmsg.RestoreFailed).Errors, dataObjects[topic])
+		return plan.ID, func() { s.Must(s.store.Put(s.Ctx(), dataObjects[topic], objstore.Bytes(whole))) }
 	}
-	s.s3.SetFaults(func(r objectstest.Request) (f objectstest.Fault) { // so it fails as the store's owner
+	s.s3.SetFaults(func(r objstoretest.Request) (f objstoretest.Fault) { // so it fails as the store's owner
 		if strings.HasSuffix(r.Name, ".catalog") && !s.isTakenOver() {
-			f.Err = objectstest.ErrUnavailable
+			f.Err = objstoretest.ErrUnavailable
 		}
 		return f
 	})
@@ -285,23 +285,23 @@ func TestTakeoverFailsOnAMissingDataObject(t *testing.T) {
 		a.Groups[0].ErrorCode != kerr.CoordinatorLoadInProgress.Code {
 		t.Errorf("the coordinator has loaded before the topics: %+v, %v", a, err)
 	}
-	_, err := callController(s, private.CancelRestore, private.CancelRestoreRequest{ID: id})
+	_, err := callController(s, kctlmsg.CancelRestore, kctlmsg.CancelRestoreRequest{ID: id})
 	s.Must(err)
 	s.wantNoBackup() // it would be the newest, and empty
-	_, err = callController(s, private.ClaimStore, private.ClaimStoreRequest{})
+	_, err = callController(s, kctlmsg.ClaimStore, kctlmsg.ClaimStoreRequest{})
 	if !strings.Contains(fmt.Sprint(err), "none of the topics") {
 		t.Errorf("after a cancelled take-over, a claim gave %v", err)
 	}
 	found := health.ArchiveReports(s.describe("")).Findings(time.Now())
-	_, err = callController(s, private.CreateBackup, private.CreateBackupRequest{Ticket: "cancelled"})
+	_, err = callController(s, kctlmsg.CreateBackup, kctlmsg.CreateBackupRequest{Ticket: "cancelled"})
 	for _, message := range []string{fmt.Sprint(found), fmt.Sprint(err)} {
 		if !strings.Contains(message, "kctl backup restore --take-over") || strings.Contains(message, "recovered") {
 			t.Errorf("after a cancelled take-over, the advice is %s", message)
 		}
 	}
 	repairObject()
-	s.restore(private.RestoreRequest{Topic: "hot", As: "copy"})
-	_, err = callController(s, private.ClaimStore, private.ClaimStoreRequest{})
+	s.restore(kctlmsg.RestoreRequest{Topic: "hot", As: "copy"})
+	_, err = callController(s, kctlmsg.ClaimStore, kctlmsg.ClaimStoreRequest{})
 	if !strings.Contains(fmt.Sprint(err), "none of the topics") {
 		t.Fatalf("after a cancelled take-over and another restore, a claim gave %v", err)
 	}
@@ -310,20 +310,20 @@ func TestTakeoverFailsOnAMissingDataObject(t *testing.T) {
 	// The way on without a topic that cannot be mended.
 	fails("hot")
 	s.dropTopic("hot")
-	s.wantNote(s.restore(private.RestoreRequest{TakeOver: true}).Notes, "hot was deleted")
+	s.wantNote(s.restore(kctlmsg.RestoreRequest{TakeOver: true}).Notes, "hot was deleted")
 	s.checkFilled("cold", 0, 0, 1)
 }
 
 // isTakenOver reports whether the store has left its first generation.
 func (s *testCluster) isTakenOver() bool {
-	owner, err := stored.ReadOwner(s.T.Context(), s.store)
+	owner, err := storereader.ReadOwner(s.T.Context(), s.store)
 	return err == nil && owner.Generation > 1
 }
 
 // The old cluster lives on, and has deleted since what the older point has. Its points expire.
 func TestTakeoverFromAnOlderBackupSurvivesGC(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startCluster(t, 1, restorable(rig.Set("karst.backup.retention.ms=1"))...)
+	old := startCluster(t, 1, restorable(testcluster.Set("karst.backup.retention.ms=1"))...)
 	old.CreateTopic("cold", 1, tiered, keepsNone)
 	old.CreateTopic("hot", 1)
 	old.fill("cold", 0, 0, 50)
@@ -335,16 +335,16 @@ func TestTakeoverFromAnOlderBackupSurvivesGC(t *testing.T) {
 	old.createCompleteBackup()
 	dataObjects := old.dataObjectsOf(old.idOf("cold"), 0)
 
-	s := old.successor(1, restorable(rig.Set("karst.store.sweep.interval.ms=20"),
-		rig.Set("karst.backup.retention.ms=2000"))...)
+	s := old.successor(1, restorable(testcluster.Set("karst.store.sweep.interval.ms=20"),
+		testcluster.Set("karst.backup.retention.ms=2000"))...)
 	release := s.blockReads(old.idOf("hot"), 0, 0)
-	plan, err := s.startRestore(private.RestoreRequest{TakeOver: true, Backup: first.Name})
+	plan, err := s.startRestore(kctlmsg.RestoreRequest{TakeOver: true, Backup: first.Name})
 	s.Must(err)
 	s.awaitOwner()
 	old.Produce("hot", 0, "fenced")
 	old.wantNoBackup()
 	release()
-	s.restoreEnds(plan.ID, private.RestoreDone)
+	s.restoreEnds(plan.ID, kctlmsg.RestoreDone)
 	s.Produce("cold", 0, "new")
 	s.createCompleteBackup()
 	s.Eventually(func() error {
@@ -379,7 +379,7 @@ func TestRestoreOfAClusterToAnExactTime(t *testing.T) {
 	old.loseCluster()
 
 	s := old.successor(1, restorable()...)
-	s.wantNote(s.restore(private.RestoreRequest{TakeOver: true, AtMs: at, Exact: true}).Notes,
+	s.wantNote(s.restore(kctlmsg.RestoreRequest{TakeOver: true, AtMs: at, Exact: true}).Notes,
 		"gone-0 is restored only to its state at")
 	s.wantValues("cold", "a", "b")
 	s.wantValues("gone", "a")

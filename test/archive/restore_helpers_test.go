@@ -27,21 +27,21 @@ import (
 )
 
 // restorable are the options of a site that backs everything up, and whose groups are quick.
-func restorable(more ...rig.Option) []rig.Option {
-	return append([]rig.Option{
-		rig.Set("karst.backup=true", "group.initial.rebalance.delay.ms=0"),
-		rig.Set("share.coordinator.state.topic.num.partitions=2"),
+func restorable(more ...testcluster.Option) []testcluster.Option {
+	return append([]testcluster.Option{
+		testcluster.Set("karst.backup=true", "group.initial.rebalance.delay.ms=0"),
+		testcluster.Set("share.coordinator.state.topic.num.partitions=2"),
 	}, more...)
 }
 
 // createCompleteBackup makes a backup.
-func (s *testCluster) createCompleteBackup() private.Backup {
+func (s *testCluster) createCompleteBackup() kctlmsg.Backup {
 	s.T.Helper()
-	var p private.Backup
+	var p kctlmsg.Backup
 	s.Eventually(func() error { // a partial one comes of an election, which the tests provoke
 		ticket := rand.Text()
 		for {
-			a, err := callController(s, private.CreateBackup, private.CreateBackupRequest{Ticket: ticket})
+			a, err := callController(s, kctlmsg.CreateBackup, kctlmsg.CreateBackupRequest{Ticket: ticket})
 			if err != nil {
 				return err
 			} else if a.Backup == nil {
@@ -56,12 +56,12 @@ func (s *testCluster) createCompleteBackup() private.Backup {
 }
 
 // callController sends a request to each running broker until one is the controller.
-func callController[Q any, A interface{ AsFailure() private.Failure }](s *testCluster, m private.Method[Q, A], q Q,
+func callController[Q any, A interface{ AsFailure() kctlmsg.Failure }](s *testCluster, m kctlmsg.Method[Q, A], q Q,
 ) (a A, err error) {
 	s.T.Helper()
 	s.Eventually(func() error {
 		for _, i := range s.Running() {
-			ctx, cancel := context.WithTimeout(context.Background(), rig.Timeout)
+			ctx, cancel := context.WithTimeout(context.Background(), testcluster.Timeout)
 			a, err = m.Call(ctx, s.Client.SeedBrokers()[i], q)
 			cancel()
 			if err != nil {
@@ -79,14 +79,14 @@ func callController[Q any, A interface{ AsFailure() private.Failure }](s *testCl
 	return a, err
 }
 
-func (s *testCluster) startRestore(q private.RestoreRequest) (private.RestorePlan, error) {
+func (s *testCluster) startRestore(q kctlmsg.RestoreRequest) (kctlmsg.RestorePlan, error) {
 	s.T.Helper()
 	q.ID, q.OwnerIsGone = rand.Text(), q.TakeOver // the watch of the owner takes 30 s
-	return callController(s, private.StartRestore, q)
+	return callController(s, kctlmsg.StartRestore, q)
 }
 
 // awaitRestore returns the controller's first status for which ok holds.
-func (s *testCluster) awaitRestore(what string, ok func(private.RestoreStatus) bool) (r private.RestoreStatus) {
+func (s *testCluster) awaitRestore(what string, ok func(kctlmsg.RestoreStatus) bool) (r kctlmsg.RestoreStatus) {
 	s.T.Helper()
 	s.Eventually(func() error {
 		for _, a := range s.describe("") {
@@ -102,9 +102,9 @@ func (s *testCluster) awaitRestore(what string, ok func(private.RestoreStatus) b
 }
 
 // restoreEnds waits until the restore with this id has stopped, which must be in the given state.
-func (s *testCluster) restoreEnds(id, state string) private.RestoreStatus {
+func (s *testCluster) restoreEnds(id, state string) kctlmsg.RestoreStatus {
 	s.T.Helper()
-	r := s.awaitRestore("the end", func(r private.RestoreStatus) bool { return r.ID == id && r.State != private.RestoreRunning })
+	r := s.awaitRestore("the end", func(r kctlmsg.RestoreStatus) bool { return r.ID == id && r.State != kctlmsg.RestoreRunning })
 	if r.State != state {
 		s.T.Fatalf("the restore has ended as %+v, want %s", r, state)
 	}
@@ -114,24 +114,24 @@ func (s *testCluster) restoreEnds(id, state string) private.RestoreStatus {
 }
 
 // restore returns the plan of a restore that is done, with the notes of its end.
-func (s *testCluster) restore(q private.RestoreRequest) private.RestorePlan {
+func (s *testCluster) restore(q kctlmsg.RestoreRequest) kctlmsg.RestorePlan {
 	s.T.Helper()
 	plan, err := s.startRestore(q)
 	s.Must(err)
-	plan.Notes = append(plan.Notes, s.restoreEnds(plan.ID, private.RestoreDone).Notes...)
+	plan.Notes = append(plan.Notes, s.restoreEnds(plan.ID, kctlmsg.RestoreDone).Notes...)
 	return plan
 }
 
-func (s *testCluster) wantRestoreRejected(q private.RestoreRequest, words string) {
+func (s *testCluster) wantRestoreRejected(q kctlmsg.RestoreRequest, words string) {
 	s.T.Helper()
 	if _, err := s.startRestore(q); err == nil || !strings.Contains(err.Error(), words) {
 		s.T.Errorf("%+v: %v, want a refusal with %q", q, err, words)
 	}
 }
 
-func (s *testCluster) wantNote(notes []private.Note, words string) {
+func (s *testCluster) wantNote(notes []kctlmsg.Note, words string) {
 	s.T.Helper()
-	if !slices.ContainsFunc(notes, func(n private.Note) bool { return strings.Contains(n.Text, words) }) {
+	if !slices.ContainsFunc(notes, func(n kctlmsg.Note) bool { return strings.Contains(n.Text, words) }) {
 		s.T.Errorf("no note has %q: %v", words, notes)
 	}
 }
@@ -140,7 +140,7 @@ func (s *testCluster) wantNote(notes []private.Note, words string) {
 func (s *testCluster) editBackup(name string, commands func(*metadata.Image) []metadata.Command) {
 	s.T.Helper()
 	parsed, _ := archive.ParseName(name)
-	p, err := points.Read(s.Ctx(), s.store, parsed)
+	p, err := backupstore.Read(s.Ctx(), s.store, parsed)
 	s.Must(err)
 	for _, c := range commands(p.Image) {
 		p.Image, _, err = p.Image.Apply(p.Image.Index(), c)
@@ -148,7 +148,7 @@ func (s *testCluster) editBackup(name string, commands func(*metadata.Image) []m
 	}
 	object, err := p.Encode()
 	s.Must(err)
-	s.Must(s.store.Put(s.Ctx(), archive.BackupKey(parsed), objects.Bytes(object)))
+	s.Must(s.store.Put(s.Ctx(), archive.BackupKey(parsed), objstore.Bytes(object)))
 }
 
 // decideCommit makes a point look as if its cut had come between a commit and the markers.
@@ -224,8 +224,8 @@ func (s *testCluster) blockReads(topic uuid.UUID, partition int32, few int) (rel
 	hold := make(chan struct{})
 	var mu sync.Mutex
 	var asked []string
-	s.s3.SetFaults(func(r objectstest.Request) (f objectstest.Fault) {
-		if r.Op != objects.Get || !strings.Contains(r.Name, prefix) || !strings.HasSuffix(r.Name, ".piece") {
+	s.s3.SetFaults(func(r objstoretest.Request) (f objstoretest.Fault) {
+		if r.Op != objstore.Get || !strings.Contains(r.Name, prefix) || !strings.HasSuffix(r.Name, ".piece") {
 			return f
 		}
 		mu.Lock()

@@ -54,17 +54,17 @@ func TestRestoreBringsBackADeletedTopic(t *testing.T) {
 	s.commitOffset("ahead", "orders", 1000)
 	old, savedBackup := s.idOf("orders"), s.createCompleteBackup()
 	s.fill("orders", 0, 60, 65)
-	s.wantRestoreRejected(private.RestoreRequest{Topic: "orders"}, "--as")
+	s.wantRestoreRejected(kctlmsg.RestoreRequest{Topic: "orders"}, "--as")
 	s.dropTopic("orders")
 	s.createCompleteBackup()
 
-	plan, err := s.startRestore(private.RestoreRequest{Topic: "orders", DryRun: true})
+	plan, err := s.startRestore(kctlmsg.RestoreRequest{Topic: "orders", DryRun: true})
 	s.Must(err)
 	if plan.Backup.Name != savedBackup.Name || len(plan.Topics) != 1 || s.detailOf("orders").Err == nil {
 		t.Fatalf("the dry run has made the topic, or not gone back to %s: %+v", savedBackup.Name, plan)
 	}
-	s.restore(private.RestoreRequest{Topic: "orders"})
-	s.wantRestoreRejected(private.RestoreRequest{Topic: "orders"}, "created by the last restore")
+	s.restore(kctlmsg.RestoreRequest{Topic: "orders"})
+	s.wantRestoreRejected(kctlmsg.RestoreRequest{Topic: "orders"}, "created by the last restore")
 	s.Connect() // the old client keeps the old id
 	if s.idOf("orders") == old || len(s.detailOf("orders").Partitions[2].Replicas) != 3 {
 		t.Errorf("the topic has its old id, or too few replicas: %+v", s.detailOf("orders"))
@@ -85,7 +85,7 @@ func TestRestoreBringsBackADeletedTopic(t *testing.T) {
 	s.fill("orders", 1, 10, 70)
 	s.fill("orders", 2, 0, 60)
 	s.createCompleteBackup()
-	s.restoreAcrossAnElection(private.RestoreRequest{Topic: "orders", As: "again"})
+	s.restoreAcrossAnElection(kctlmsg.RestoreRequest{Topic: "orders", As: "again"})
 	s.checkFilled("again", 0, 27, 60)
 	s.checkFilled("again", 1, 10, 70)
 	s.checkFilled("again", 2, 0, 60)
@@ -94,12 +94,12 @@ func TestRestoreBringsBackADeletedTopic(t *testing.T) {
 
 // restoreAcrossAnElection stops the controller when each partition has copied one piece. With as
 // many partitions as brokers, it leads one.
-func (s *testCluster) restoreAcrossAnElection(q private.RestoreRequest) {
+func (s *testCluster) restoreAcrossAnElection(q kctlmsg.RestoreRequest) {
 	s.T.Helper()
 	hold := make(chan struct{})
 	var first sync.Map // piece by partition
-	s.s3.SetFaults(func(r objectstest.Request) (f objectstest.Fault) {
-		if r.Op == objects.Get && strings.HasSuffix(r.Name, ".piece") {
+	s.s3.SetFaults(func(r objstoretest.Request) (f objstoretest.Fault) {
+		if r.Op == objstore.Get && strings.HasSuffix(r.Name, ".piece") {
 			if dataObject, _ := first.LoadOrStore(path.Dir(r.Name), r.Name); dataObject != r.Name {
 				f.Hold = hold
 			}
@@ -118,13 +118,13 @@ func (s *testCluster) restoreAcrossAnElection(q private.RestoreRequest) {
 	}
 	s.controller().Stop()
 	close(hold)
-	s.restoreEnds(plan.ID, private.RestoreDone)
+	s.restoreEnds(plan.ID, kctlmsg.RestoreDone)
 }
 
 // The subtests share a broker, which runs one restore at a time.
 func TestRestoreOfATopic(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startCluster(t, 1, restorable(rig.Set("log.cleaner.backoff.ms=20"))...)
+	s := startCluster(t, 1, restorable(testcluster.Set("log.cleaner.backoff.ms=20"))...)
 	for _, c := range []struct {
 		name string
 		run  func(*testCluster)
@@ -146,10 +146,10 @@ func TestRestoreOfATopic(t *testing.T) {
 }
 
 func restoreRejectsInvalidRequests(s *testCluster) {
-	s.wantRestoreRejected(private.RestoreRequest{Topic: "t"}, "contains no backups")
+	s.wantRestoreRejected(kctlmsg.RestoreRequest{Topic: "t"}, "contains no backups")
 	s.CreateTopic("plain", 1, "karst.backup=false")
 	s.createCompleteBackup()
-	for words, q := range map[string]private.RestoreRequest{
+	for words, q := range map[string]kctlmsg.RestoreRequest{
 		"no backup contains topic plain": {Topic: "plain", As: "x"},
 		"no backup at or before 1970":    {Topic: "plain", As: "x", AtMs: 1},
 		"backup \"nope\" not found":      {Topic: "plain", As: "x", Backup: "nope"},
@@ -162,7 +162,7 @@ func restoreRejectsInvalidRequests(s *testCluster) {
 		s.wantRestoreRejected(q, words)
 	}
 	nowhere := filepath.Join(s.T.TempDir(), "typo")
-	_, err := s.startRestore(private.RestoreRequest{Topic: "plain", As: "x", From: "file://" + nowhere})
+	_, err := s.startRestore(kctlmsg.RestoreRequest{Topic: "plain", As: "x", From: "file://" + nowhere})
 	if _, made := os.Stat(nowhere); err == nil || made == nil {
 		s.T.Errorf("--from with a directory that does not exist: %v; made it: %v", err, made == nil)
 	}
@@ -179,12 +179,12 @@ func restoreAtATime(s *testCluster) {
 	write("c", time.UnixMilli(at))
 	write("d", time.UnixMilli(at+1))
 	write("e", time.UnixMilli(at))
-	s.wantRestoreRejected(private.RestoreRequest{Topic: "timed", As: "x", AtMs: at, Exact: true}, "kctl backup create")
+	s.wantRestoreRejected(kctlmsg.RestoreRequest{Topic: "timed", As: "x", AtMs: at, Exact: true}, "kctl backup create")
 	s.createCompleteBackup()
 
-	s.restore(private.RestoreRequest{Topic: "timed", As: "timed-at", AtMs: at})
+	s.restore(kctlmsg.RestoreRequest{Topic: "timed", As: "timed-at", AtMs: at})
 	s.wantValues("timed-at", "a", "b")
-	plan := s.restore(private.RestoreRequest{Topic: "timed", As: "timed-exact", AtMs: at, Exact: true})
+	plan := s.restore(kctlmsg.RestoreRequest{Topic: "timed", As: "timed-exact", AtMs: at, Exact: true})
 	s.wantNote(plan.Notes, "a transaction may be incomplete")
 	s.wantValues("timed-exact", "a", "b", "c")
 }
@@ -202,7 +202,7 @@ func restoreNamesTheOlderTopic(s *testCluster) {
 		s.createCompleteBackup()
 	}
 
-	q := private.RestoreRequest{Topic: "twice", As: "twice-2", DryRun: true}
+	q := kctlmsg.RestoreRequest{Topic: "twice", As: "twice-2", DryRun: true}
 	plan, err := s.startRestore(q)
 	s.Must(err)
 	s.wantNote(plan.Notes, "--point "+last.Name)
@@ -222,7 +222,7 @@ func restoreEndsTransactions(s *testCluster) {
 	s.Produce("txn", 0, "after")
 	s.decideCommit(s.createCompleteBackup().Name, "decided")
 
-	s.restore(private.RestoreRequest{Topic: "txn", As: "txn-2"})
+	s.restore(kctlmsg.RestoreRequest{Topic: "txn", As: "txn-2"})
 	s.wantValues("txn-2", "before", "decided", "after")
 	s.wantOffset("decided", "txn-2", 1)
 	s.wantOffset("undecided", "txn-2", -1)
@@ -232,7 +232,7 @@ func restoreEndsTransactions(s *testCluster) {
 func restoreDropsProducerState(s *testCluster) {
 	s.CreateTopic("ids", 1)
 	s.createCompleteBackup()
-	s.restore(private.RestoreRequest{Topic: "ids", As: "ids-0"}) // it moves the counter, if no other has
+	s.restore(kctlmsg.RestoreRequest{Topic: "ids", As: "ids-0"}) // it moves the counter, if no other has
 	recent := s.NewClient()
 	write := func(topic, value string) {
 		for _, c := range []*kgo.Client{s.Client, recent} {
@@ -242,13 +242,13 @@ func restoreDropsProducerState(s *testCluster) {
 	s.Must(recent.ProduceSync(s.Ctx(), &kgo.Record{Topic: "ids-0", Value: []byte("old")}).FirstErr())
 	write("ids", "old")
 	s.createCompleteBackup()
-	s.restore(private.RestoreRequest{Topic: "ids", As: "ids-1"})
+	s.restore(kctlmsg.RestoreRequest{Topic: "ids", As: "ids-1"})
 	if end := s.offset("ids-1", 0, -1); end != 2 {
 		s.T.Errorf("the restored topic ends at %d, so it has got a marker", end)
 	}
 	write("ids-1", "new")
 	s.wantValues("ids-1", "old", "old", "new", "new")
-	s.restore(private.RestoreRequest{Topic: "ids-0", As: "ids-2"})
+	s.restore(kctlmsg.RestoreRequest{Topic: "ids-0", As: "ids-2"})
 	write("ids-2", "new")
 	s.wantValues("ids-2", "old", "new", "new")
 }
@@ -261,7 +261,7 @@ func restoreLeavesMembersAlone(s *testCluster) {
 	member := s.NewClient(kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("read"), kgo.DisableAutoCommit())
 	s.Must(member.PollRecords(s.Ctx(), 1).Err0())
 
-	s.wantNote(s.restore(private.RestoreRequest{Topic: "read", As: "read-2"}).Notes, `"busy" has active members`)
+	s.wantNote(s.restore(kctlmsg.RestoreRequest{Topic: "read", As: "read-2"}).Notes, `"busy" has active members`)
 	s.wantOffset("busy", "read-2", -1)
 	s.wantOffset("busy", "read", 1)
 }
@@ -273,7 +273,7 @@ func restoreSharedOffsets(s *testCluster) {
 	s.Produce("jobs", 0, "waiting")
 	s.createCompleteBackup()
 
-	s.restore(private.RestoreRequest{Topic: "jobs", As: "jobs-2"})
+	s.restore(kctlmsg.RestoreRequest{Topic: "jobs", As: "jobs-2"})
 	if got := s.consumeInShareGroup("workers", "jobs-2", 1); !slices.Equal(got, []string{"waiting"}) {
 		s.T.Errorf("the share group goes on with %q", got)
 	}
@@ -302,7 +302,7 @@ func restoreCompacted(s *testCluster) {
 	s.AlterConfigs("table", "delete.retention.ms=86400000") // so that the copy keeps a tombstone for its reader
 	s.createCompleteBackup()
 
-	s.restore(private.RestoreRequest{Topic: "table", As: "table-2"})
+	s.restore(kctlmsg.RestoreRequest{Topic: "table", As: "table-2"})
 	from := map[string]map[int32]kgo.Offset{"table-2": {0: kgo.NewOffset().AtStart()}}
 	table, reader := map[string]string{}, s.NewClient(kgo.ConsumePartitions(from))
 	for ctx := s.Ctx(); table["end"] == ""; s.Must(ctx.Err()) {
@@ -327,10 +327,10 @@ func restoreTiered(s *testCluster) {
 	}
 	s.createCompleteBackup()
 
-	s.wantRestoreRejected(private.RestoreRequest{Topic: "only-cold", As: "x"}, "--partial")
-	s.restore(private.RestoreRequest{Topic: "only-cold", As: "only-cold-2", Partial: true})
+	s.wantRestoreRejected(kctlmsg.RestoreRequest{Topic: "only-cold", As: "x"}, "--partial")
+	s.restore(kctlmsg.RestoreRequest{Topic: "only-cold", As: "only-cold-2", Partial: true})
 	s.checkFilled("only-cold-2", 0, 0, 50)
-	s.restore(private.RestoreRequest{Topic: "cold", As: "cold-2"})
+	s.restore(kctlmsg.RestoreRequest{Topic: "cold", As: "cold-2"})
 	s.dropTopic("cold")
 	s.Produce("cold-2", 0, "new")
 	s.awaitTiered("cold-2", 0, s.offset("cold-2", 0, logEnd))
@@ -343,13 +343,13 @@ func restoreSuspendsRetention(s *testCluster) {
 	s.fill("short", 1, 0, 30)
 	s.editBackup(s.createCompleteBackup().Name, func(*metadata.Image) []metadata.Command {
 		topic := metadata.Resource{Type: metadata.ResourceTopic, Name: "short"}
-		return []metadata.Command{metadata.SetConfigs{Resource: topic, Set: rig.ParseSettings("retention.ms=1")}}
+		return []metadata.Command{metadata.SetConfigs{Resource: topic, Set: testcluster.ParseSettings("retention.ms=1")}}
 	})
 	release := s.blockReads(s.idOf("short"), 1, 0)
-	q := private.RestoreRequest{Topic: "short", As: "short-2"}
+	q := kctlmsg.RestoreRequest{Topic: "short", As: "short-2"}
 	plan, err := s.startRestore(q)
 	s.Must(err)
-	r := s.awaitRestore("one partition", func(r private.RestoreStatus) bool {
+	r := s.awaitRestore("one partition", func(r kctlmsg.RestoreStatus) bool {
 		return r.ID == plan.ID && r.Ingesting == 1 && r.LeftBytes > 0
 	})
 	if r.LeftBytes >= r.Bytes || r.Bytes != plan.Topics[0].CopyBytes {
@@ -362,12 +362,12 @@ func restoreSuspendsRetention(s *testCluster) {
 	if !errors.Is(err, kerr.PolicyViolation) {
 		s.T.Errorf("a write during the restore: %v", err)
 	}
-	s.wantRestoreRejected(private.RestoreRequest{Topic: "short", As: "other"}, "is in progress")
+	s.wantRestoreRejected(kctlmsg.RestoreRequest{Topic: "short", As: "other"}, "is in progress")
 	if again, err := s.startRestore(q); err != nil || again.ID != plan.ID || !again.Resumed {
 		s.T.Errorf("the same request again: %+v, %v", again, err)
 	}
 	release()
-	s.restoreEnds(plan.ID, private.RestoreDone)
+	s.restoreEnds(plan.ID, kctlmsg.RestoreDone)
 	s.awaitOffset("short-2", 0, logStart, s.offset("short-2", 0, logEnd))
 }
 
@@ -381,16 +381,16 @@ func restoreNamesTheBadObject(s *testCluster) {
 	s.Must(err)
 	flipped := slices.Clone(whole)
 	flipped[100] ^= 1
-	q := private.RestoreRequest{Topic: "frail", As: "frail-2"}
+	q := kctlmsg.RestoreRequest{Topic: "frail", As: "frail-2"}
 	fails := func() string {
 		plan, err := s.startRestore(q)
 		s.Must(err)
-		s.wantNote(s.restoreEnds(plan.ID, private.RestoreFailed).Errors, dataObject)
+		s.wantNote(s.restoreEnds(plan.ID, kctlmsg.RestoreFailed).Errors, dataObject)
 		return plan.ID
 	}
 
-	s.Must(s.store.Put(s.Ctx(), dataObject, objects.Bytes(flipped)))
-	cancelled, err := callController(s, private.CancelRestore, private.CancelRestoreRequest{ID: fails()})
+	s.Must(s.store.Put(s.Ctx(), dataObject, objstore.Bytes(flipped)))
+	cancelled, err := callController(s, kctlmsg.CancelRestore, kctlmsg.CancelRestoreRequest{ID: fails()})
 	s.Must(err)
 	if !slices.Equal(cancelled.Topics, []string{"frail-2"}) {
 		s.T.Errorf("the cancelled restore has deleted %v", cancelled.Topics)
@@ -405,20 +405,20 @@ func restoreNamesTheBadObject(s *testCluster) {
 	id := fails()
 
 	// An outage is no failure, and the mended restore goes on.
-	s.Must(s.store.Put(s.Ctx(), dataObject, objects.Bytes(whole)))
-	s.s3.SetFaults(func(r objectstest.Request) (f objectstest.Fault) {
+	s.Must(s.store.Put(s.Ctx(), dataObject, objstore.Bytes(whole)))
+	s.s3.SetFaults(func(r objstoretest.Request) (f objstoretest.Fault) {
 		if strings.HasSuffix(r.Name, dataObject) {
-			f.Err = objectstest.ErrUnavailable
+			f.Err = objstoretest.ErrUnavailable
 		}
 		return f
 	})
 	_, err = s.startRestore(q)
 	s.Must(err)
-	s.awaitRestore("the outage", func(r private.RestoreStatus) bool {
-		return r.State == private.RestoreRunning && len(r.Errors) > 0
+	s.awaitRestore("the outage", func(r kctlmsg.RestoreStatus) bool {
+		return r.State == kctlmsg.RestoreRunning && len(r.Errors) > 0
 	})
 	s.s3.SetFaults(nil)
-	s.restoreEnds(id, private.RestoreDone)
+	s.restoreEnds(id, kctlmsg.RestoreDone)
 	s.checkFilled("frail-2", 0, 0, 10)
 
 	// Lost offsets of groups must not lock the records away.

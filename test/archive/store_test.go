@@ -22,7 +22,7 @@ import (
 // storeCheck returns the steps of the first broker's check that did not succeed.
 func (s *testCluster) storeCheck() string {
 	s.T.Helper()
-	a, err := private.CheckStore.Call(s.Ctx(), s.Client.SeedBrokers()[0], private.Empty{})
+	a, err := kctlmsg.CheckStore.Call(s.Ctx(), s.Client.SeedBrokers()[0], kctlmsg.Empty{})
 	s.Must(err)
 	var failed []string
 	for _, step := range a.Steps {
@@ -43,7 +43,7 @@ func (s *testCluster) storeCheck() string {
 
 func TestStoreCheckReportsWhatIsMissing(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startCluster(t, 1, rig.Set("karst.store.timeout.ms=1000"))
+	s := startCluster(t, 1, testcluster.Set("karst.store.timeout.ms=1000"))
 	s.CreateTopic("clicks", 1, tiered)
 	s.Produce("clicks", 0, "a")
 	s.awaitArchived("clicks", 0, 1)
@@ -57,20 +57,20 @@ func TestStoreCheckReportsWhatIsMissing(t *testing.T) {
 		})
 	}
 	wantReported("")
-	for op, want := range map[objects.Op]string{
-		objects.Put: "put needs s3:PutObject; get is skipped", objects.List: "list needs s3:ListBucket",
-		objects.Get: "get needs s3:GetObject", objects.Delete: "delete needs s3:DeleteObject",
+	for op, want := range map[objstore.Op]string{
+		objstore.Put: "put needs s3:PutObject; get is skipped", objstore.List: "list needs s3:ListBucket",
+		objstore.Get: "get needs s3:GetObject", objstore.Delete: "delete needs s3:DeleteObject",
 	} {
-		s.s3.SetFault(objectstest.Fault{Err: objects.ErrDenied}, op)
+		s.s3.SetFault(objstoretest.Fault{Err: objstore.ErrDenied}, op)
 		wantReported(want)
 	}
-	s.s3.SetFault(objectstest.Fault{Hold: make(chan struct{})})
+	s.s3.SetFault(objstoretest.Fault{Hold: make(chan struct{})})
 	if got := s.storeCheck(); !strings.Contains(got, "did not respond within 1s; get is skipped") {
 		t.Errorf("with a silent store, the check says %q", got)
 	}
 	s.s3.SetFaults(nil)
 	wantReported("")
-	if left := s.list(objects.CheckDir); len(left) > 0 {
+	if left := s.list(objstore.CheckDir); len(left) > 0 {
 		t.Errorf("the checks have left %v", left)
 	}
 	s.Must(s.store.Delete(s.Ctx(), append(s.list("topics/"), "owner")...)) // as in a directory that is not shared
@@ -139,14 +139,14 @@ func TestBackupIntervalAndRetentionChangeAtRunTime(t *testing.T) {
 	s.Produce("orders", 0, "a")
 	s.AlterConfigs("", "karst.backup.interval.ms=200", "karst.backup.retention.ms=3h")
 	s.Eventually(func() error {
-		a, err := private.ListBackups.Call(s.Ctx(), s.Client.SeedBrokers()[0], private.ListBackupsRequest{})
+		a, err := kctlmsg.ListBackups.Call(s.Ctx(), s.Client.SeedBrokers()[0], kctlmsg.ListBackupsRequest{})
 		s.Must(err)
 		if len(a.Backups) < 2 {
 			return fmt.Errorf("the backups are %+v", a)
 		}
 		p := a.Backups[len(a.Backups)-1] // its retention counts from the end of its uploads
 		lasts := time.Duration(p.ExpiresMs-p.TimeMs) * time.Millisecond
-		if lasts.Round(2*rig.Timeout) != 3*time.Hour {
+		if lasts.Round(2*testcluster.Timeout) != 3*time.Hour {
 			return fmt.Errorf("the last backup is %+v", p)
 		}
 		return nil
@@ -155,14 +155,14 @@ func TestBackupIntervalAndRetentionChangeAtRunTime(t *testing.T) {
 
 func TestStoreConfiguredByPluginSettingsSurvivesARestart(t *testing.T) {
 	testkit.SlowParallel(t)
-	server, dir := s3test.Start(t), rig.OnDisk(t.TempDir())
+	server, dir := s3test.Start(t), testcluster.OnDisk(t.TempDir())
 	start := func() *testCluster {
-		opts := []rig.Option{dir, rig.Set("remote.log.storage.system.enable=true")}
-		for name, value := range rig.ParseSettings(
+		opts := []testcluster.Option{dir, testcluster.Set("remote.log.storage.system.enable=true")}
+		for name, value := range testcluster.ParseSettings(
 			"storage.s3.bucket.name="+s3test.Bucket, "key.prefix=karst/", "storage.s3.endpoint.url="+server.Endpoint,
 			"storage.s3.region=us-east-1", "storage.aws.access.key.id=a", "storage.aws.secret.access.key=s",
 		) {
-			opts = append(opts, rig.Set("rsm.config."+name+"="+value))
+			opts = append(opts, testcluster.Set("rsm.config."+name+"="+value))
 		}
 		return startClusterOn(t, nil, 1, opts...)
 	}
@@ -177,12 +177,12 @@ func TestStoreConfiguredByPluginSettingsSurvivesARestart(t *testing.T) {
 // takeOverAll takes the store over, and waits until it is done.
 func (s *testCluster) takeOverAll() error {
 	s.T.Helper()
-	q := private.RestoreRequest{ID: "layouts", TakeOver: true, OwnerIsGone: true}
-	if _, err := callController(s, private.StartRestore, q); err != nil {
+	q := kctlmsg.RestoreRequest{ID: "layouts", TakeOver: true, OwnerIsGone: true}
+	if _, err := callController(s, kctlmsg.StartRestore, q); err != nil {
 		return err
 	}
 	s.Eventually(func() error {
-		if r := s.describe("")[0].Restore; r == nil || r.State != private.RestoreDone {
+		if r := s.describe("")[0].Restore; r == nil || r.State != kctlmsg.RestoreDone {
 			return fmt.Errorf("the restore is %+v", r)
 		}
 		return nil
@@ -193,8 +193,8 @@ func (s *testCluster) takeOverAll() error {
 // verifyAll returns the problems that a deep verification of the newest point finds.
 func (s *testCluster) verifyAll() (problems string) {
 	s.T.Helper()
-	for q := (private.VerifyBackupRequest{Deep: true}); ; {
-		a, err := private.VerifyBackup.Call(s.Ctx(), s.Client.SeedBrokers()[0], q)
+	for q := (kctlmsg.VerifyBackupRequest{Deep: true}); ; {
+		a, err := kctlmsg.VerifyBackup.Call(s.Ctx(), s.Client.SeedBrokers()[0], q)
 		s.Must(err)
 		if a.Code != 0 {
 			return a.Reason
@@ -213,7 +213,7 @@ func (s *testCluster) verifyAll() (problems string) {
 func TestDirectoryCopiedIntoABucketCanBeRestored(t *testing.T) {
 	testkit.SlowParallel(t)
 	key, root := strings.Repeat("01", 32), t.TempDir()
-	old := startClusterOn(t, rig.ParseSettings("karst.store=file://"+root, "karst.store.key="+key, "karst.backup=true"), 1)
+	old := startClusterOn(t, testcluster.ParseSettings("karst.store=file://"+root, "karst.store.key="+key, "karst.backup=true"), 1)
 	old.awaitOwner()
 	old.CreateTopic("orders", 1)
 	old.CreateTopic("clicks", 1, tiered, keepsNone)
@@ -241,7 +241,7 @@ func TestDirectoryCopiedIntoABucketCanBeRestored(t *testing.T) {
 		where["karst.store.key"] = key
 		return startClusterOn(t, where, 1)
 	}
-	for key, want := range map[string]error{"": objects.ErrNoKey, strings.Repeat("02", 32): objects.ErrWrongKey} {
+	for key, want := range map[string]error{"": objstore.ErrNoKey, strings.Repeat("02", 32): objstore.ErrWrongKey} {
 		s := startWithKey(key)
 		if err := s.takeOverAll(); !strings.Contains(fmt.Sprint(err), want.Error()) {
 			t.Errorf("a restore: %v; want %v", err, want)
@@ -262,7 +262,7 @@ func TestDirectoryCopiedIntoABucketCanBeRestored(t *testing.T) {
 		}
 	}
 	flip()
-	if !strings.Contains(s.verifyAll(), ".piece: "+objects.ErrCorrupt.Error()) {
+	if !strings.Contains(s.verifyAll(), ".piece: "+objstore.ErrCorrupt.Error()) {
 		t.Errorf("with flipped bytes, verify says: %s", s.verifyAll())
 	}
 	flip()

@@ -17,18 +17,18 @@ import (
 )
 
 // startWithoutStore starts n brokers that have no store, and can be killed and restarted.
-func startWithoutStore(t *testing.T, n int, opts ...rig.Option) *testCluster {
+func startWithoutStore(t *testing.T, n int, opts ...testcluster.Option) *testCluster {
 	t.Helper()
-	quickGroups := rig.Set("offsets.topic.num.partitions=2", "share.coordinator.state.topic.num.partitions=2",
+	quickGroups := testcluster.Set("offsets.topic.num.partitions=2", "share.coordinator.state.topic.num.partitions=2",
 		"group.initial.rebalance.delay.ms=0")
-	return &testCluster{Cluster: rig.Start(t, n, quickGroups, rig.Combine(opts...))}
+	return &testCluster{Cluster: testcluster.Start(t, n, quickGroups, testcluster.Combine(opts...))}
 }
 
 // deletedTopics lists the deleted topics, once all running brokers answer.
-func (s *testCluster) deletedTopics(names ...string) (list private.DeletedTopics) {
+func (s *testCluster) deletedTopics(names ...string) (list kctlmsg.DeletedTopics) {
 	s.T.Helper()
 	s.Eventually(func() (err error) {
-		if list, err = callController(s, private.ListDeleted, private.ListDeletedRequest{Topics: names}); err != nil {
+		if list, err = callController(s, kctlmsg.ListDeleted, kctlmsg.ListDeletedRequest{Topics: names}); err != nil {
 			return err
 		}
 		return testkit.ErrorUnless(len(list.Unresponsive) <= len(s.Brokers)-len(s.Running()), "%q", list.Unresponsive)
@@ -49,7 +49,7 @@ func (s *testCluster) awaitDeleted(want ...string) {
 }
 
 // deletedTopic returns the one deleted topic with a name.
-func (s *testCluster) deletedTopic(name string) private.TopicRef {
+func (s *testCluster) deletedTopic(name string) kctlmsg.TopicRef {
 	s.T.Helper()
 	list := s.deletedTopics(name)
 	if len(list.Topics) != 1 {
@@ -58,31 +58,31 @@ func (s *testCluster) deletedTopic(name string) private.TopicRef {
 	return list.Topics[0].TopicRef
 }
 
-func (s *testCluster) startUndelete(q private.UndeleteRequest) (private.RestorePlan, error) {
+func (s *testCluster) startUndelete(q kctlmsg.UndeleteRequest) (kctlmsg.RestorePlan, error) {
 	s.T.Helper()
 	q.ID = rand.Text()
 	if q.Topic.ID == "" {
 		q.Topic = s.deletedTopic(q.Topic.Name)
 	}
-	a, err := callController(s, private.Undelete, q)
+	a, err := callController(s, kctlmsg.Undelete, q)
 	return a.RestorePlan, err
 }
 
-func undeleteOf(topic string) private.UndeleteRequest {
-	return private.UndeleteRequest{Topic: private.TopicRef{Name: topic}}
+func undeleteOf(topic string) kctlmsg.UndeleteRequest {
+	return kctlmsg.UndeleteRequest{Topic: kctlmsg.TopicRef{Name: topic}}
 }
 
 // undelete returns the plan of an undelete that is done.
-func (s *testCluster) undelete(q private.UndeleteRequest) private.RestorePlan {
+func (s *testCluster) undelete(q kctlmsg.UndeleteRequest) kctlmsg.RestorePlan {
 	s.T.Helper()
 	plan, err := s.startUndelete(q)
 	s.Must(err)
-	s.restoreEnds(plan.ID, private.RestoreDone)
+	s.restoreEnds(plan.ID, kctlmsg.RestoreDone)
 	return plan
 }
 
 // rejectsUndelete checks that an undelete fails, and that it has created no topic.
-func (s *testCluster) rejectsUndelete(q private.UndeleteRequest, words string) {
+func (s *testCluster) rejectsUndelete(q kctlmsg.UndeleteRequest, words string) {
 	s.T.Helper()
 	before := s.detailOf(q.Topic.Name).ID
 	if _, err := s.startUndelete(q); err == nil || !strings.Contains(err.Error(), words) {
@@ -94,7 +94,7 @@ func (s *testCluster) rejectsUndelete(q private.UndeleteRequest, words string) {
 }
 
 // filesOn returns the paths of all files on a broker's disk.
-func filesOn(b *rig.Broker) (paths []string) {
+func filesOn(b *testcluster.Broker) (paths []string) {
 	var walk func(dir string)
 	walk = func(dir string) {
 		entries, _ := b.Disk.ReadDir(dir) // it may be removed meanwhile
@@ -112,7 +112,7 @@ func filesOn(b *rig.Broker) (paths []string) {
 }
 
 // retainedSegments returns the segment files of a broker's retained logs whose names have a prefix.
-func retainedSegments(b *rig.Broker, prefix string) (paths []string) {
+func retainedSegments(b *testcluster.Broker, prefix string) (paths []string) {
 	for _, path := range filesOn(b) {
 		dir := filepath.Base(filepath.Dir(path))
 		if files.IsRetained(dir) && strings.HasPrefix(dir, prefix) && strings.HasSuffix(path, files.SuffixLog) {
@@ -123,7 +123,7 @@ func retainedSegments(b *rig.Broker, prefix string) (paths []string) {
 }
 
 // corruptRetained changes a byte of a record in a broker's retained log.
-func (s *testCluster) corruptRetained(b *rig.Broker, partition string) {
+func (s *testCluster) corruptRetained(b *testcluster.Broker, partition string) {
 	s.T.Helper()
 	f, err := b.Disk.OpenFile(retainedSegments(b, partition+".")[0], os.O_RDWR, fs.ModePerm)
 	s.Must(err)

@@ -20,7 +20,7 @@ import (
 	"github.com/karstlog/karst/test/internal/rig"
 )
 
-func frequentGC() rig.Option { return rig.Set("karst.store.sweep.interval.ms=100") }
+func frequentGC() testcluster.Option { return testcluster.Set("karst.store.sweep.interval.ms=100") }
 
 // awaitNoGarbage waits until topics/ has one catalog of that many bytes and its pieces, and nothing
 // else. With 0 bytes it may also be empty.
@@ -33,7 +33,7 @@ func (s *testCluster) awaitNoGarbage(bytes int64) {
 		var sum int64
 		if i := slices.IndexFunc(names, func(n string) bool { return strings.HasSuffix(n, ".catalog") }); i >= 0 {
 			key, _ := archive.ParseKey(names[i])
-			c, err := stored.Partition{Store: s.store, ID: key.Partition}.Catalog(ctx, key.Name)
+			c, err := storereader.Partition{Store: s.store, ID: key.Partition}.Catalog(ctx, key.Name)
 			if err != nil {
 				return err
 			}
@@ -74,12 +74,12 @@ func TestLateUploadsOfAStoppedLeaderLeaveNoGarbage(t *testing.T) {
 
 	var first atomic.Bool
 	held, release := make(chan string, 1), make(chan struct{})
-	s.s3.SetFaults(func(r objectstest.Request) objectstest.Fault {
-		if r.Op == objects.Put && strings.HasSuffix(r.Name, ".catalog") && !first.Swap(true) {
+	s.s3.SetFaults(func(r objstoretest.Request) objstoretest.Fault {
+		if r.Op == objstore.Put && strings.HasSuffix(r.Name, ".catalog") && !first.Swap(true) {
 			held <- r.Name
-			return objectstest.Fault{Hold: release, Late: true}
+			return objstoretest.Fault{Hold: release, Late: true}
 		}
-		return objectstest.Fault{}
+		return objstoretest.Fault{}
 	})
 	s.fill("clicks", 0, 100, 150)
 	s.Eventually(func() error { return testkit.ErrorUnless(len(held) == 1, "no catalog is being written") })
@@ -89,9 +89,9 @@ func TestLateUploadsOfAStoppedLeaderLeaveNoGarbage(t *testing.T) {
 	s.awaitNoGarbage(bytes)
 
 	// The sweep must wait, or it could take the late catalog before the test has seen it.
-	s.s3.SetFaults(func(r objectstest.Request) (f objectstest.Fault) {
-		if r.Op != objects.Get {
-			f.Err = objectstest.ErrUnavailable
+	s.s3.SetFaults(func(r objstoretest.Request) (f objstoretest.Fault) {
+		if r.Op != objstore.Get {
+			f.Err = objstoretest.ErrUnavailable
 		}
 		return f
 	})
@@ -107,21 +107,21 @@ func TestLateUploadsOfAStoppedLeaderLeaveNoGarbage(t *testing.T) {
 
 func TestProducersContinueWhileUploadsFail(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startCluster(t, 1, rig.Set("karst.store.timeout.ms=1000"))
+	s := startCluster(t, 1, testcluster.Set("karst.store.timeout.ms=1000"))
 	s.CreateTopic("clicks", 1, tiered, keepsNone)
-	s.s3.SetFault(objectstest.Fault{Hold: make(chan struct{})}, objects.Put)
+	s.s3.SetFault(objstoretest.Fault{Hold: make(chan struct{})}, objstore.Put)
 	s.fill("clicks", 0, 0, 100)
-	s.await("clicks", 0, "a lag", func(p private.ArchivedPartition) bool { return p.LagMs > 200 && p.LagBytes > 20_000 })
-	s.s3.SetFault(objectstest.Fault{Err: objects.ErrDenied})
-	s.await("clicks", 0, "an error, with all records still local", func(p private.ArchivedPartition) bool {
+	s.await("clicks", 0, "a lag", func(p kctlmsg.ArchivedPartition) bool { return p.LagMs > 200 && p.LagBytes > 20_000 })
+	s.s3.SetFault(objstoretest.Fault{Err: objstore.ErrDenied})
+	s.await("clicks", 0, "an error, with all records still local", func(p kctlmsg.ArchivedPartition) bool {
 		return p.Error != "" && p.LocalStart == 0 && p.ArchivedEnd == -1 && p.LocalBytes == p.LagBytes
 	})
 	s.fill("clicks", 0, 100, 150)
 	s.checkFilled("clicks", 0, 0, 150)
 
 	s.s3.SetFaults(nil)
-	s.await("clicks", 0, "the end of the lag", func(p private.ArchivedPartition) bool {
-		return p.LocalStart == 150 && p.UploadStatus == private.UploadStatus{}
+	s.await("clicks", 0, "the end of the lag", func(p kctlmsg.ArchivedPartition) bool {
+		return p.LocalStart == 150 && p.UploadStatus == kctlmsg.UploadStatus{}
 	})
 	s.checkFilled("clicks", 0, 0, 150)
 }
@@ -129,11 +129,11 @@ func TestProducersContinueWhileUploadsFail(t *testing.T) {
 func TestUploadRateLimitChangesAtRunTime(t *testing.T) {
 	testkit.SlowParallel(t)
 	const rate = "remote.log.manager.copy.max.bytes.per.second"
-	s := startCluster(t, 1, rig.Set(rate+"=1")) // one piece passes, and the next takes an hour
+	s := startCluster(t, 1, testcluster.Set(rate+"=1")) // one piece passes, and the next takes an hour
 	s.CreateTopic("clicks", 1, tiered)
 	s.fill("clicks", 0, 0, 100)
-	s.await("clicks", 0, "a lag", func(p private.ArchivedPartition) bool { return p.LagMs > 300 })
-	if written := s.s3.Bytes(objects.Put); written > 10_000 {
+	s.await("clicks", 0, "a lag", func(p kctlmsg.ArchivedPartition) bool { return p.LagMs > 300 })
+	if written := s.s3.Bytes(objstore.Put); written > 10_000 {
 		t.Errorf("%d bytes were written at one a second", written)
 	}
 	s.AlterConfigs("", rate+"=100000000")
@@ -142,7 +142,7 @@ func TestUploadRateLimitChangesAtRunTime(t *testing.T) {
 
 func TestDeletedRecordsAreRemovedFromTheStore(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startCluster(t, 1, frequentGC(), rig.Set("karst.backup.retention.ms=1000"))
+	s := startCluster(t, 1, frequentGC(), testcluster.Set("karst.backup.retention.ms=1000"))
 	s.CreateTopic("clicks", 1, tiered, keepsNone)
 	s.fill("clicks", 0, 0, 200)
 	s.awaitTiered("clicks", 0, 200)
@@ -153,7 +153,7 @@ func TestDeletedRecordsAreRemovedFromTheStore(t *testing.T) {
 	s.checkFilled("clicks", 0, 52, 200)
 
 	s.AlterConfigs("clicks", "retention.bytes=10000")
-	kept := s.await("clicks", 0, "retention", func(p private.ArchivedPartition) bool { return p.ArchivedBytes < 16_000 })
+	kept := s.await("clicks", 0, "retention", func(p kctlmsg.ArchivedPartition) bool { return p.ArchivedBytes < 16_000 })
 	start := s.offset("clicks", 0, logStart)
 	if kept.ArchivedBytes < 10_000 || start <= 52 {
 		t.Errorf("the log starts at %d, and the status is %+v", start, kept)
@@ -191,8 +191,8 @@ func inTurn[F ~func(T), T any](options ...F) F {
 func TestBrokerWithADirectoryOfItsOwnNeitherUploadsNorDeletes(t *testing.T) {
 	testkit.SlowParallel(t)
 	where, elsewhere := directory(t), t.TempDir()
-	shared := rig.Set("karst.store=" + where["karst.store"])
-	own := rig.Set("karst.store=file://" + elsewhere)
+	shared := testcluster.Set("karst.store=" + where["karst.store"])
+	own := testcluster.Set("karst.store=file://" + elsewhere)
 	s := startClusterOn(t, where, 2, inTurn(shared, own))
 	s.CreateTopic("clicks", 2, tiered, keepsNone)
 	s.fill("clicks", 0, 0, 50)
@@ -228,7 +228,7 @@ func TestBrokerWithADirectoryOfItsOwnNeitherUploadsNorDeletes(t *testing.T) {
 
 func TestFormerlyCompactedTopicIsReadAcrossItsGaps(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startCluster(t, 1, rig.Set("log.cleaner.backoff.ms=20"))
+	s := startCluster(t, 1, testcluster.Set("log.cleaner.backoff.ms=20"))
 	s.CreateTopic("table", 1, "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0")
 	var want []string
 	for i := range 60 { // only every seventh key stays

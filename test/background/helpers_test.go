@@ -1,10 +1,10 @@
-// Package background makes each kind of background work fail, and checks that the metric, the
+// Package taskfailures makes each kind of background work fail, and checks that the metric, the
 // finding and the status of `kctl doctor` say so, and that they stop saying so when the cause is
 // gone.
 //
 // The brokers run in this process, so that their disks can fail in single operations. kctl is the
 // real binary.
-package background
+package taskfailures
 
 import (
 	"context"
@@ -32,8 +32,8 @@ func TestMain(m *testing.M) { os.Exit(proc.Main(m)) }
 type testCluster struct {
 	*testing.T
 	*proc.Cluster
-	part  failing.Kind
-	nodes rig.Cluster
+	part  taskhealth.Kind
+	nodes testcluster.Cluster
 }
 
 // start starts n brokers. In a setting, {data} stands for the broker's data directory, {addr} for
@@ -45,7 +45,7 @@ func (s *testCluster) start(n int, extra ...string) {
 		"group.initial.rebalance.delay.ms=0", "log.retention.check.interval.ms=100", "log.cleaner.backoff.ms=100",
 		"replica.high.watermark.checkpoint.interval.ms=200", "karst.disk.reserve=1MiB",
 	}, extra...)
-	s.nodes = rig.Start(s.T, n, rig.Logs(s.Output()), func(b *rig.Broker) {
+	s.nodes = testcluster.Start(s.T, n, testcluster.Logs(s.Output()), func(b *testcluster.Broker) {
 		at := s.Broker(b.ID)
 		b.Data, b.Addr, b.Settings = at.Data, at.Addr, []string{"karst.http.addr=" + at.HTTP}
 		places := strings.NewReplacer("{data}", at.Data, "{addr}", at.Addr, "{spare}", at.Cluster)

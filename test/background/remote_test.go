@@ -1,4 +1,4 @@
-package background
+package taskfailures
 
 import (
 	"strings"
@@ -25,7 +25,7 @@ func (s *testCluster) startWithStore(extra ...string) *s3test.Server {
 	return store
 }
 
-var denied = objectstest.Fault{Err: objects.ErrDenied}
+var denied = objstoretest.Fault{Err: objstore.ErrDenied}
 
 // reportedOnlyBy checks that doctor leaves the failure to the finding that says more about it.
 func (s *testCluster) reportedOnlyBy(id string) {
@@ -39,7 +39,7 @@ func (s *testCluster) reportedOnlyBy(id string) {
 func uploadFails(s *testCluster) {
 	store := s.startWithStore()
 	s.createTopic("t", "remote.storage.enable=true", "segment.ms=1")
-	store.SetFault(denied, objects.Put)
+	store.SetFault(denied, objstore.Put)
 	s.segments("t", 3)
 	s.awaitFailure("t-0", working)
 	s.reportedOnlyBy("upload-failing")
@@ -58,11 +58,11 @@ func archiveCannotBeRead(s *testCluster) {
 		start, _ := starts.Lookup("t", 0)
 		return testkit.ErrorUnless(err == nil && start.Offset > 0, "the first record is still local: %v", err)
 	})
-	store.SetFaults(func(r objectstest.Request) objectstest.Fault {
-		if r.Op == objects.Get && r.Name != "owner" {
+	store.SetFaults(func(r objstoretest.Request) objstoretest.Fault {
+		if r.Op == objstore.Get && r.Name != "owner" {
 			return denied
 		}
-		return objectstest.Fault{}
+		return objstoretest.Fault{}
 	})
 	consumer, read := s.client(kgo.ConsumeTopics("t")), make(chan struct{})
 	go func() {
@@ -79,7 +79,7 @@ func archiveCannotBeRead(s *testCluster) {
 func backupFails(s *testCluster) {
 	store := s.startWithStore("karst.backup=true", "karst.backup.interval.ms=1000")
 	s.createTopic("t")
-	store.SetFault(denied, objects.Put)
+	store.SetFault(denied, objstore.Put)
 	s.awaitFailure("backups are not completing", working)
 	s.reportedOnlyBy("backup-failing")
 	store.SetFaults(nil)
@@ -89,7 +89,7 @@ func backupFails(s *testCluster) {
 func requestedBackupFails(s *testCluster) {
 	store := s.startWithStore("karst.backup=true")
 	s.createTopic("t")
-	store.SetFault(denied, objects.Put)
+	store.SetFault(denied, objstore.Put)
 	if _, _, status := s.Kctl("backup", "create"); status == 0 {
 		s.Fatal("the backup has succeeded")
 	}
@@ -101,7 +101,7 @@ func requestedBackupFails(s *testCluster) {
 
 func bucketIsLocked(s *testCluster) {
 	store := s.startWithStore()
-	store.SetFault(denied, objects.Put)
+	store.SetFault(denied, objstore.Put)
 	s.stop() // a new controller gives a sign at once
 	s.boot()
 	s.awaitFailure("cannot write its heartbeat", working)
@@ -111,7 +111,7 @@ func bucketIsLocked(s *testCluster) {
 
 func garbageCollectionFails(s *testCluster) {
 	store := s.startWithStore("karst.store.sweep.interval.ms=500")
-	store.SetFault(denied, objects.List)
+	store.SetFault(denied, objstore.List)
 	s.awaitFailure("cannot be deleted from the object store", working)
 	s.reportedOnlyBy("sweep-failing")
 	store.SetFaults(nil)

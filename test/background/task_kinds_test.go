@@ -1,4 +1,4 @@
-package background
+package taskfailures
 
 import (
 	"fmt"
@@ -12,49 +12,49 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-var cases = map[failing.Kind][]func(*testCluster){
-	failing.GroupCoordinator: {groupsDoNotLoad},
-	failing.ShareCoordinator: {shareStateDoesNotLoad},
-	failing.TxnCoordinator:   {markerIsNotWritten},
-	failing.TxnMarkers:       {markerIsNotWritten},
-	failing.SchemaRegistry:   {schemasDoNotLoad},
-	failing.GroupWrites:      {commitIsTooLarge},
-	failing.DeadLetters:      {deadLetterIsNotWritten},
-	failing.Reads:            {segmentCannotBeOpened},
-	failing.Replication:      {followerCannotWrite},
-	failing.ReplicaMoves:     {newReplicaCannotWrite, logCannotChangeDirectory},
-	failing.Syncs:            {syncFails},
-	failing.Checkpoints:      {checkpointIsNotWritten},
-	failing.Compaction:       {compactionFails},
-	failing.Retention:        {segmentIsNotDeleted, segmentIsNotUnlinked},
-	failing.Scrubber:         {scrubberCannotRead},
-	failing.Uploads:          {uploadFails},
-	failing.ArchiveReads:     {archiveCannotBeRead},
-	failing.Backups:          {backupFails, requestedBackupFails},
-	failing.StoreHeartbeat:   {bucketIsLocked},
-	failing.ArchiveGC:        {garbageCollectionFails},
-	failing.Mirrors:          {sourceIsDown, sourceCannotRead},
-	failing.History:          {historyIsNotWritten},
-	failing.AuditLog:         {auditLogCannotBeWritten},
-	failing.Certificates:     {renewalIsRejected},
-	failing.KeyReload:        {keySetIsBroken, gossipKeyIsBroken},
-	failing.InitialSetup:     {initialTopicHasTooFewBrokers},
+var cases = map[taskhealth.Kind][]func(*testCluster){
+	taskhealth.GroupCoordinator: {groupsDoNotLoad},
+	taskhealth.ShareCoordinator: {shareStateDoesNotLoad},
+	taskhealth.TxnCoordinator:   {markerIsNotWritten},
+	taskhealth.TxnMarkers:       {markerIsNotWritten},
+	taskhealth.SchemaRegistry:   {schemasDoNotLoad},
+	taskhealth.GroupWrites:      {commitIsTooLarge},
+	taskhealth.DeadLetters:      {deadLetterIsNotWritten},
+	taskhealth.Reads:            {segmentCannotBeOpened},
+	taskhealth.Replication:      {followerCannotWrite},
+	taskhealth.ReplicaMoves:     {newReplicaCannotWrite, logCannotChangeDirectory},
+	taskhealth.Syncs:            {syncFails},
+	taskhealth.Checkpoints:      {checkpointIsNotWritten},
+	taskhealth.Compaction:       {compactionFails},
+	taskhealth.Retention:        {segmentIsNotDeleted, segmentIsNotUnlinked},
+	taskhealth.Scrubber:         {scrubberCannotRead},
+	taskhealth.Uploads:          {uploadFails},
+	taskhealth.ArchiveReads:     {archiveCannotBeRead},
+	taskhealth.Backups:          {backupFails, requestedBackupFails},
+	taskhealth.StoreHeartbeat:   {bucketIsLocked},
+	taskhealth.ArchiveGC:        {garbageCollectionFails},
+	taskhealth.Mirrors:          {sourceIsDown, sourceCannotRead},
+	taskhealth.History:          {historyIsNotWritten},
+	taskhealth.AuditLog:         {auditLogCannotBeWritten},
+	taskhealth.Certificates:     {renewalIsRejected},
+	taskhealth.KeyReload:        {keySetIsBroken, gossipKeyIsBroken},
+	taskhealth.InitialSetup:     {initialTopicHasTooFewBrokers},
 
-	failing.RegistrySpace: {registryFillsUp},
-	failing.Notifications: {receiverIsDown},
+	taskhealth.RegistrySpace: {registryFillsUp},
+	taskhealth.Notifications: {receiverIsDown},
 }
 
 // testedElsewhere has the parts that cannot be made to fail here.
-var testedElsewhere = map[failing.Kind]string{
-	failing.LostRecords: "package advice loses the records, and follows the fix",
-	failing.Memory:      "TestMemoryOverTheLimitIsReported needs a process of its own",
-	failing.TxnIDs:      "TestIdleTransactionalIDsAreEvicted needs a process of its own",
-	failing.Producers:   "TestExactlyOnceDuringEviction waits until producers are idle",
-	failing.Controller:  "package cluster gives the controller a command that the metadata log refuses",
+var testedElsewhere = map[taskhealth.Kind]string{
+	taskhealth.LostRecords: "package advice loses the records, and follows the fix",
+	taskhealth.Memory:      "TestMemoryOverTheLimitIsReported needs a process of its own",
+	taskhealth.TxnIDs:      "TestIdleTransactionalIDsAreEvicted needs a process of its own",
+	taskhealth.Producers:   "TestExactlyOnceDuringEviction waits until producers are idle",
+	taskhealth.Controller:  "package cluster gives the controller a command that the metadata log refuses",
 }
 
 func TestEveryTaskKindHasATestCase(t *testing.T) {
-	for _, part := range failing.Kinds() {
+	for _, part := range taskhealth.Kinds() {
 		if len(cases[part]) == 0 && testedElsewhere[part] == "" {
 			t.Errorf("no test makes %s fail", part)
 		}
@@ -77,11 +77,11 @@ func TestFailureIsReportedUntilItsCauseIsGone(t *testing.T) {
 
 func TestEveryTaskKindHasAnAlert(t *testing.T) {
 	rules := proc.NewCluster(t, 1).MustKctl("metrics", "rules")
-	var selected []failing.Kind
+	var selected []taskhealth.Kind
 	selector := regexp.MustCompile(`karst_background_\w+\{part(=~|=|!~)"([^"]+)"\}`)
 	for _, m := range selector.FindAllStringSubmatch(rules, -1) {
 		matches := regexp.MustCompile("^(" + m[2] + ")$")
-		parts := slices.DeleteFunc(failing.Kinds(), func(p failing.Kind) bool {
+		parts := slices.DeleteFunc(taskhealth.Kinds(), func(p taskhealth.Kind) bool {
 			return matches.MatchString(string(p)) == (m[1] == "!~")
 		})
 		if len(parts) == 0 {
@@ -89,7 +89,7 @@ func TestEveryTaskKindHasAnAlert(t *testing.T) {
 		}
 		selected = append(selected, parts...)
 	}
-	for _, part := range failing.Kinds() {
+	for _, part := range taskhealth.Kinds() {
 		if !slices.Contains(selected, part) {
 			t.Errorf("no alert for %s", part)
 		}

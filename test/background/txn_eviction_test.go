@@ -1,4 +1,4 @@
-package background
+package taskfailures
 
 import (
 	"context"
@@ -50,7 +50,7 @@ func commitOne(ctx context.Context, cl *kgo.Client, records ...*kgo.Record) erro
 
 func TestIdleTransactionalIDsAreEvicted(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := &testCluster{T: t, Cluster: proc.NewCluster(t, 1, "karst.memory.limit=128MiB"), part: failing.TxnIDs}
+	s := &testCluster{T: t, Cluster: proc.NewCluster(t, 1, "karst.memory.limit=128MiB"), part: taskhealth.TxnIDs}
 	s.Start()
 	s.createTopic("t")
 	quiet := s.client(kgo.TransactionalID("quiet"))
@@ -116,7 +116,7 @@ func TestExactlyOnceDuringEviction(t *testing.T) {
 	written, numbers := make(chan int, 1), s.client()
 	running.Go(func() {
 		n := 0
-		for ; tick.Sleep(writing.Done(), 200*time.Millisecond); n++ {
+		for ; timeutil.Sleep(writing.Done(), 200*time.Millisecond); n++ {
 			if err := numbers.ProduceSync(ctx, &kgo.Record{Topic: "in", Value: fmt.Append(nil, n)}).FirstErr(); err != nil {
 				t.Error(err)
 			}
@@ -127,7 +127,7 @@ func TestExactlyOnceDuringEviction(t *testing.T) {
 		id, _ := proc.DescribeQuorum(t, func(r kmsg.Request) (kmsg.Response, error) { return numbers.Request(ctx, r) })
 		for _, name := range []string{"karst_txn_dropped_ids_total", "karst_txn_dropped_producers_total"} {
 			before, until := s.Broker(id).Metric(name), time.Now().Add(3*txn.MinIdleTime)
-			for s.Broker(id).Metric(name) == before && tick.Sleep(ctx.Done(), time.Second) {
+			for s.Broker(id).Metric(name) == before && timeutil.Sleep(ctx.Done(), time.Second) {
 				if time.Now().After(until) || t.Failed() {
 					t.Fatalf("%s stays at %v", name, before)
 				}
@@ -151,7 +151,7 @@ func TestExactlyOnceDuringEviction(t *testing.T) {
 			s.RunFixCommands(f)
 		}
 	}
-	s.part = failing.Producers
+	s.part = taskhealth.Producers
 	for until := time.Now().Add(3 * txn.MinIdleTime); s.metric("karst_background_failures") > 0; time.Sleep(time.Second) {
 		if time.Now().After(until) {
 			t.Fatalf("the advice does not end the finding: %+v", found)
@@ -160,7 +160,7 @@ func TestExactlyOnceDuringEviction(t *testing.T) {
 }
 
 func (s *testCluster) churnTransactionalIDs(ctx context.Context, partitions int32) {
-	for i := 0; tick.Sleep(ctx.Done(), 200*time.Millisecond); i++ {
+	for i := 0; timeutil.Sleep(ctx.Done(), 200*time.Millisecond); i++ {
 		var records []*kgo.Record
 		for p := range partitions {
 			records = append(records, &kgo.Record{Topic: "out", Partition: p})

@@ -58,7 +58,7 @@ func (r *registryLoad) connect(b *proc.Broker) *kgo.Client {
 
 // callRegistry returns status 0 if the broker does not answer.
 func callRegistry(ctx context.Context, cl *kgo.Client, method, uri string, body []byte) (status int, respBody []byte) {
-	a, _ := private.Schemas.Call(ctx, cl.SeedBrokers()[0], private.SchemaRequest{Method: method, URI: uri, Body: body})
+	a, _ := kctlmsg.Schemas.Call(ctx, cl.SeedBrokers()[0], kctlmsg.SchemaRequest{Method: method, URI: uri, Body: body})
 	return a.Status, a.Body
 }
 

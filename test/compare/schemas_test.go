@@ -102,7 +102,7 @@ func TestRegistryWithTenThousandSchemas(t *testing.T) {
 			f.add(name+": load "+thousands(schemas)+" schemas", millis(load), "ms").atMost(200)
 			f.add(name+": memory for "+thousands(schemas)+" schemas",
 				process(b.PID()).residentMiB(t)-before, "MiB").atMost(30)
-			medianCall(t, b, 1, func(int) (_, _, _ string) { return "POST", private.RegistryTopicPath, "" })
+			medianCall(t, b, 1, func(int) (_, _, _ string) { return "POST", kctlmsg.RegistryTopicPath, "" })
 			f.add(name+": get a schema by id, p50", millis(medianCall(t, b, 3000, func(int) (_, _, _ string) {
 				return "GET", fmt.Sprint("/schemas/ids/", 1+rand.N(schemas)), ""
 			})), "ms").atMost(0.3)

@@ -44,10 +44,10 @@ func TestTieringWithAHighLatencyStore(t *testing.T) {
 	createOnFirst(t, c, "bulk", 1, "remote.storage.enable=true", "local.retention.ms=1")
 	fill(t, c, "bulk", 1, *distantMiB<<20)
 	awaitRemote(t, c, "bulk")
-	store.SetFault(objectstest.Fault{Delay: 30 * time.Millisecond})
-	before := store.Requests(objects.Get)
+	store.SetFault(objstoretest.Fault{Delay: 30 * time.Millisecond})
+	before := store.Requests(objstore.Get)
 	rate := readRate(t, c, "bulk", 1, *distantMiB<<20*2/3)
-	t.Logf("%d requests", store.Requests(objects.Get)-before)
+	t.Logf("%d requests", store.Requests(objstore.Get)-before)
 	f.add("one reader of one partition, from an object store with 30 ms of latency", rate, "MB/s").atLeast(100)
 }
 

@@ -110,7 +110,7 @@ func (l *volumeLoad) writeBack(t *testing.T) job {
 	var syncing sync.WaitGroup
 	t.Cleanup(syncing.Wait)
 	return func(ctx context.Context) (sample, error) {
-		for delay := min(*volumeTime, period) / 2; tick.Sleep(ctx.Done(), delay); delay = period {
+		for delay := min(*volumeTime, period) / 2; timeutil.Sleep(ctx.Done(), delay); delay = period {
 			syncing.Go(func() { l.volumes.flush(t) })
 		}
 		return nil, nil
@@ -128,7 +128,7 @@ func (p probe) timed(t *testing.T, step func(context.Context) error) job {
 	must(t, once())
 	return func(ctx context.Context) (sample, error) {
 		var took []time.Duration
-		for tick.Sleep(ctx.Done(), p.delay) || len(took) == 0 {
+		for timeutil.Sleep(ctx.Done(), p.delay) || len(took) == 0 {
 			began := time.Now()
 			if err := once(); err != nil {
 				return nil, fmt.Errorf("%s: %w", p.name, err)
@@ -184,7 +184,7 @@ func rateLimitedProducer(c *kgo.Client, rate float64, size, partitions int) job 
 			}
 		}
 		began, value := time.Now(), make([]byte, size)
-		for n := 0; tick.Sleep(ctx.Done(), 5*time.Millisecond); {
+		for n := 0; timeutil.Sleep(ctx.Done(), 5*time.Millisecond); {
 			for ; ctx.Err() == nil && float64(n*size) < rate*time.Since(began).Seconds(); n++ {
 				c.Produce(ctx, &kgo.Record{Partition: int32(n % partitions), Value: value}, count)
 			}

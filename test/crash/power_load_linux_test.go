@@ -111,7 +111,7 @@ func (l *load) start() {
 				if step() == nil {
 					n.Add(1)
 				}
-				tick.Sleep(ctx.Done(), interval)
+				timeutil.Sleep(ctx.Done(), interval)
 			}
 		})
 	}

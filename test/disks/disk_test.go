@@ -1,4 +1,4 @@
-package disks
+package diskrollback
 
 import (
 	"os"

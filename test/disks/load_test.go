@@ -1,4 +1,4 @@
-package disks
+package diskrollback
 
 import (
 	"context"
@@ -146,7 +146,7 @@ func (w *writer) start() {
 
 func (w *writer) allowSteps(steps int) {
 	w.pendingSteps.Add(int64(steps))
-	tick.Wake(w.wake)
+	timeutil.Wake(w.wake)
 }
 
 func (w *writer) idle() error {
@@ -158,7 +158,7 @@ func (w *writer) run(ctx context.Context) {
 		err := w.produce(ctx)
 		if ctx.Err() == nil {
 			w.T.Logf("producer %d with the transactional id %q gives up: %v", w.process, w.txnID, err)
-			tick.Sleep(ctx.Done(), backoff)
+			timeutil.Sleep(ctx.Done(), backoff)
 		}
 	}
 }

@@ -1,9 +1,9 @@
-// Package disks puts older disks under a cluster of processes, and judges what it does with them.
+// Package diskrollback puts older disks under a cluster of processes, and judges what it does with them.
 //
 // A seed draws a story, but not its timing. Three brokers are copied at different moments under
 // load, and go on for a while. Then all are killed, some disks go back in time, and an operator
 // starts the cluster again, plainly or by the manual's steps. `make disks` runs many seeds.
-package disks
+package diskrollback
 
 import (
 	"flag"

@@ -1,5 +1,5 @@
-// Package forgotten tests transactions on brokers whose metadata is older than their logs.
-package forgotten
+// Package metadatarollback tests transactions on brokers whose metadata is older than their logs.
+package metadatarollback
 
 import (
 	"fmt"
@@ -21,7 +21,7 @@ import (
 
 // testCluster has the topic t with three partitions of one replica.
 type testCluster struct {
-	rig.Cluster
+	testcluster.Cluster
 	dir      string
 	versions *kversion.Versions
 }
@@ -32,7 +32,7 @@ func withBothProtocols(t *testing.T, brokers int, run func(*testCluster)) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := &testCluster{dir: t.TempDir(), versions: versions}
-			s.Cluster = rig.Start(t, brokers, rig.Lightweight, rig.OnDisk(s.dir))
+			s.Cluster = testcluster.Start(t, brokers, testcluster.Lightweight, testcluster.OnDisk(s.dir))
 			_, err := s.Admin.CreateTopic(s.Ctx(), 3, 1, nil, "t")
 			s.Must(err)
 			s.AwaitImage()

@@ -1,4 +1,4 @@
-package hosted
+package managedkafka
 
 import (
 	"net/http"

@@ -1,5 +1,5 @@
-// Package hosted follows docs/migration.md through imitations of hosted Kafka services.
-package hosted
+// Package managedkafka follows docs/migration.md through imitations of hosted Kafka services.
+package managedkafka
 
 import (
 	"cmp"
@@ -32,25 +32,25 @@ func TestMain(m *testing.M) { os.Exit(proc.Main(m)) }
 // service is a row of the page's table.
 type service struct {
 	name            string
-	imitation       hostedtest.Service
+	imitation       managedkafka.Service
 	mechanism, user string
 	schemasTopic    bool   // its registry keeps _schemas in the cluster
 	missing         string // a pattern for one of the preview's lines
 }
 
 var services = []service{
-	{"Amazon MSK Serverless", hostedtest.MSKServerless, "AWS_MSK_IAM", "mirror", false, "ACL"},
-	{"Confluent Cloud", hostedtest.Confluent, "PLAIN", "mirror", false, "kctl schema copy"},
-	{"Azure Event Hubs", hostedtest.EventHubs, "PLAIN", "$ConnectionString", false, "--groups"},
-	{"Redpanda", hostedtest.Redpanda, "SCRAM-SHA-512", "mirror", true, "RedpandaRole"},
-	{"Aiven", hostedtest.Aiven, "SCRAM-SHA-512", "mirror", true, `shop\\`},
+	{"Amazon MSK Serverless", managedkafka.MSKServerless, "AWS_MSK_IAM", "mirror", false, "ACL"},
+	{"Confluent Cloud", managedkafka.Confluent, "PLAIN", "mirror", false, "kctl schema copy"},
+	{"Azure Event Hubs", managedkafka.EventHubs, "PLAIN", "$ConnectionString", false, "--groups"},
+	{"Redpanda", managedkafka.Redpanda, "SCRAM-SHA-512", "mirror", true, "RedpandaRole"},
+	{"Aiven", managedkafka.Aiven, "SCRAM-SHA-512", "mirror", true, `shop\\`},
 }
 
 // migration is a reader of the page, with a rented cluster and a Karst.
 type migration struct {
 	*testing.T
 	service
-	iam           *hostedtest.IAM
+	iam           *managedkafka.IAM
 	home          string
 	source, karst *proc.Broker
 	registry      string // the URL without a login; empty for the source's own
@@ -195,7 +195,7 @@ func (m *migration) read(cl *kgo.Client, records int) {
 }
 
 func startMigration(t *testing.T, s service) *migration {
-	m := &migration{T: t, service: s, home: t.TempDir(), iam: hostedtest.StartIAM(t)}
+	m := &migration{T: t, service: s, home: t.TempDir(), iam: managedkafka.StartIAM(t)}
 	o := proc.Options{Env: m.iam.Env(), Settings: []string{
 		"offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0", "authorizer.class.name=karst",
 		"super.users=User:ANONYMOUS;User:" + s.user, "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512",
@@ -209,7 +209,7 @@ func startMigration(t *testing.T, s service) *migration {
 		s.imitation.IAM, saslAddr = m.iam, m.source.Addr
 		authFlag = "sasl.jaas.config=software.amazon.msk.auth.iam.IAMLoginModule required;"
 	}
-	managedAddr := hostedtest.Start(t, saslAddr, s.imitation).Addr
+	managedAddr := managedkafka.Start(t, saslAddr, s.imitation).Addr
 	m.karst.AddSettings("karst.mirror.aws.allowed.hosts=" + managedAddr)
 	m.source.Start()
 	m.karst.Start()

@@ -97,7 +97,7 @@ func (b *busyGroups) startFranz(group, member string) {
 		for _, r := range cl.PollRecords(ctx, 20).Records() {
 			b.saw(delivery{group, r.Partition, r.Offset})
 		}
-		tick.Sleep(ctx.Done(), 200*time.Millisecond)
+		timeutil.Sleep(ctx.Done(), 200*time.Millisecond)
 	}
 	if !strings.Contains(group, "txn") {
 		cl, err := kgo.NewClient(append(opts, kgo.AutoCommitInterval(200*time.Millisecond))...)

@@ -73,7 +73,7 @@ func TestClientsReadATieredTopicWhileLeadersDie(t *testing.T) {
 		})
 		return err
 	})
-	store.SetFault(objectstest.Fault{Delay: 40 * time.Millisecond})
+	store.SetFault(objstoretest.Fault{Delay: 40 * time.Millisecond})
 
 	readers := map[string]tieredReader{
 		"Java": javaReader(tool(t, "KAFKA_JARS")), "librdkafka": readWithLibrdkafka, "franz-go": readWithFranz,
@@ -88,13 +88,13 @@ func TestClientsReadATieredTopicWhileLeadersDie(t *testing.T) {
 			}
 			return fmt.Errorf("%v, %v", topics, err)
 		})
-		before := store.Bytes(objects.Get)
+		before := store.Bytes(objstore.Get)
 		leader.Kill()
 		proceed()
 		leader.Launch()
 		c.awaitHealthy()
 		testkit.Await(t, func() error {
-			if n := store.Bytes(objects.Get) - before; n < 64<<10 {
+			if n := store.Bytes(objstore.Get) - before; n < 64<<10 {
 				return fmt.Errorf("the store has served %d bytes since the kill", n)
 			}
 			return nil

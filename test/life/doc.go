@@ -1,4 +1,4 @@
-// Package life tests the whole product over a long life, and judges what it says. A seed draws a
+// Package soak tests the whole product over a long life, and judges what it says. A seed draws a
 // world of real processes: a secured main site in three zones, a standby site and an object store.
 // Every period is shortened to seconds. Applications work throughout, an operator follows the
 // manual, and faults come between and during the operator's steps. `make life` runs it.
@@ -23,4 +23,4 @@
 // The applications have goroutines of their own. All else runs on the test's goroutine: whenever
 // the operator waits, faults begin and end (see world.wait). A new feature adds its steps to the
 // tables in plan_test.go, and what clients are told of it to the ledger.
-package life
+package soak

@@ -1,4 +1,4 @@
-package life
+package soak
 
 import (
 	"math/rand/v2"
@@ -121,11 +121,11 @@ func (w *world) partitionBroker(b *broker) (heal func()) {
 
 func (w *world) failStore(*broker) (heal func()) {
 	return w.breakStore(pick(w.faultRNG,
-		objectstest.Fault{Err: objectstest.ErrUnavailable}, objectstest.Fault{LoseResponse: true},
-		objectstest.Fault{Delay: 4 * time.Second, Late: true}))
+		objstoretest.Fault{Err: objstoretest.ErrUnavailable}, objstoretest.Fault{LoseResponse: true},
+		objstoretest.Fault{Delay: 4 * time.Second, Late: true}))
 }
 
-func (w *world) breakStore(f objectstest.Fault) (heal func()) {
+func (w *world) breakStore(f objstoretest.Fault) (heal func()) {
 	w.fault.brokers = nil
 	w.bucket.SetFault(f)
 	return func() { w.bucket.SetFaults(nil) }

@@ -1,4 +1,4 @@
-package life
+package soak
 
 import (
 	"cmp"
@@ -32,7 +32,7 @@ func longFaults() []step {
 		longFault("a port is closed", full, (*world).closePort, tolerated, needsRoot),
 		longFault("a disk is full", full, (*world).fillDisk, tolerated, needsRoot),
 		longFault("the store is away", full, func(w *world, _ *broker) func() {
-			return w.breakStore(objectstest.Fault{Err: objectstest.ErrUnavailable})
+			return w.breakStore(objstoretest.Fault{Err: objstoretest.ErrUnavailable})
 		}, tolerated, !needsRoot),
 	}
 }

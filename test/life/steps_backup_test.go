@@ -1,4 +1,4 @@
-package life
+package soak
 
 import (
 	"context"
@@ -77,7 +77,7 @@ func (w *world) loseObjects() {
 			w.sleepFor(time.Second)
 			return errorUnless(good.Time.After(noticed.Add(time.Second)), "no backup is good since %s", good.Time)
 		})
-		w.bucket.SetFault(objectstest.Fault{Err: objectstest.ErrUnavailable}, objects.Delete) // it would expire in seconds
+		w.bucket.SetFault(objstoretest.Fault{Err: objstoretest.ErrUnavailable}, objstore.Delete) // it would expire in seconds
 		return b
 	})
 	w.bucket.SetFaults(nil)
@@ -92,7 +92,7 @@ func (w *world) dropBackups() {
 	all := decode[[]listed](w, w.kctl(w.main, "backup", "list", "-o", "json"))
 	for _, b := range slices.DeleteFunc(all, func(b listed) bool { return b.Expires != nil }) {
 		done := w.kctl(w.main, "backup", "delete", b.Name, "--yes")
-		isBackup := func(o objects.Object) bool { return strings.HasPrefix(o.Name, "points/"+b.Name) }
+		isBackup := func(o objstore.Object) bool { return strings.HasPrefix(o.Name, "points/"+b.Name) }
 		if slices.ContainsFunc(w.listStore(), isBackup) {
 			w.reportViolations(invAccurateStatus, w.main.name, fmt.Sprintf("`%s` is done, but the store still has the backup", done.command))
 		}
@@ -228,8 +228,8 @@ func (w *world) drill(choose func() backup) {
 	w.tally.add("judged", "drills", 1)
 }
 
-func (w *world) listStore() (all []objects.Object) {
-	w.must(w.objects.List(context.Background(), "", func(o objects.Object) error {
+func (w *world) listStore() (all []objstore.Object) {
+	w.must(w.objects.List(context.Background(), "", func(o objstore.Object) error {
 		all = append(all, o)
 		return nil
 	}))

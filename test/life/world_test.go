@@ -1,4 +1,4 @@
-package life
+package soak
 
 import (
 	"crypto/tls"
@@ -59,8 +59,8 @@ type world struct {
 	caughtUp      time.Time     // the copy has all that was known then
 
 	bucket     *s3test.Server
-	objects    objects.Store // the same, without faults
-	store      []string      // the settings that name it
+	objects    objstore.Store // the same, without faults
+	store      []string       // the settings that name it
 	roots      *x509.CertPool
 	httpClient *http.Client
 

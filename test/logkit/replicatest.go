@@ -1,5 +1,5 @@
-// Package logkit sets up log directories and metadata for tests that run partitions without a node.
-package logkit
+// Package replicatest sets up log directories and metadata for tests that run partitions without a node.
+package replicatest
 
 import (
 	"cmp"

@@ -16,7 +16,7 @@ import (
 
 // startSiteWithACLs starts a broker with an authorizer, on which every client is a super user.
 func startSiteWithACLs(t *testing.T) *site {
-	return startSite(t, 1, rig.Set("authorizer.class.name="+authorizer, "super.users=User:ANONYMOUS",
+	return startSite(t, 1, testcluster.Set("authorizer.class.name="+authorizer, "super.users=User:ANONYMOUS",
 		"offsets.topic.num.partitions=1"))
 }
 
@@ -36,8 +36,8 @@ func TestRevocationsSurviveAFailback(t *testing.T) {
 	main.setQuota(kadm.AlterClientQuotaOp{Value: 1000})
 	standby.create("main", main)
 	standby.awaitAccess("alice", "bob", "carol", "dave", "1000")
-	standby.change("main", private.MirrorFailover)
-	standby.awaitState("main", private.StateStopped)
+	standby.change("main", kctlmsg.MirrorFailover)
+	standby.awaitState("main", kctlmsg.StateStopped)
 
 	main.revoke(readersOfT("carol")) // these two changes were never copied
 	main.grant(readersOfT("late"))
@@ -52,12 +52,12 @@ func TestRevocationsSurviveAFailback(t *testing.T) {
 	standby.grant(readersOfT("alice"))
 	main.awaitAccess("alice", "bob", "dave", "late", "2000")
 	standby.revoke(readersOfT("dave"))
-	main.change("standby", private.MirrorCutover)
-	main.awaitState("standby", private.StateStopped)
+	main.change("standby", kctlmsg.MirrorCutover)
+	main.awaitState("standby", kctlmsg.StateStopped)
 	main.awaitAccess("alice", "bob", "late", "2000")
 
-	main.change("standby", private.MirrorDelete)
-	standby.change("main", private.MirrorDelete)
+	main.change("standby", kctlmsg.MirrorDelete)
+	standby.change("main", kctlmsg.MirrorDelete)
 	main.revoke(readersOfT("alice"))
 	standby.create("main", main)
 	standby.awaitAccess("bob", "late", "2000")
@@ -73,11 +73,11 @@ func TestRevocationsPersistBetweenTwoActiveSites(t *testing.T) {
 	west.create("east", east)
 	east.grant(readersOfT("a", "b"))
 	west.awaitAccess("a", "b")
-	west.change("east", private.MirrorPause) // so east polls while west still has its copy
+	west.change("east", kctlmsg.MirrorPause) // so east polls while west still has its copy
 	east.revoke(readersOfT("a"))
 	west.grant(readersOfT("c"))
 	east.awaitAccess("b", "c")
-	west.change("east", private.MirrorResume)
+	west.change("east", kctlmsg.MirrorResume)
 	west.awaitAccess("b", "c")
 }
 
@@ -100,7 +100,7 @@ func TestMirrorOfOneTopicGrantsAccessToNothingElse(t *testing.T) {
 	if plan.ACLs != 2 || plan.Quotas != 0 || !notesMention(plan.Skipped, "", "User:intern") {
 		t.Errorf("the plan says %+v", plan.MirrorMetadata)
 	}
-	here.await("p", "the ACLs", func(m private.Mirror) bool { return m.ACLs == 2 })
+	here.await("p", "the ACLs", func(m kctlmsg.Mirror) bool { return m.ACLs == 2 })
 	every := kadm.NewACLs().AnyResource().ResourcePatternType(kadm.ACLPatternAny).Allow().AllowHosts().Operations()
 	var names []string
 	for _, a := range certstest.Must(here.Admin.DescribeACLs(here.Ctx(), every))[0].Described {
@@ -110,8 +110,8 @@ func TestMirrorOfOneTopicGrantsAccessToNothingElse(t *testing.T) {
 	if !slices.Equal(names, []string{"prices", "shop"}) {
 		t.Errorf("there are ACLs for %q", names)
 	}
-	here.change("p", private.MirrorFailover)
-	if notesText := fmt.Sprint(here.change("p", private.MirrorDelete).Notes); !strings.Contains(notesText, "2 ACLs") {
+	here.change("p", kctlmsg.MirrorFailover)
+	if notesText := fmt.Sprint(here.change("p", kctlmsg.MirrorDelete).Notes); !strings.Contains(notesText, "2 ACLs") {
 		t.Errorf("the deletion says %s", notesText)
 	}
 }

@@ -57,28 +57,28 @@ func (s *site) awaitOffsets(topic string, start, end int64) {
 }
 
 // awaitFirst waits for a state of a topic's partition 0.
-func (s *site) awaitFirst(topic, what string, ok func(private.MirrorPartition) bool) private.MirrorPartition {
+func (s *site) awaitFirst(topic, what string, ok func(kctlmsg.MirrorPartition) bool) kctlmsg.MirrorPartition {
 	s.T.Helper()
-	return topicOf(s.await("old", what, func(m private.Mirror) bool {
+	return topicOf(s.await("old", what, func(m kctlmsg.Mirror) bool {
 		all := topicOf(m, topic).Partitions
 		return len(all) > 0 && ok(all[0])
 	}), topic).Partitions[0]
 }
 
 // awaitFailure returns when the leader of partition 0 reports it as failed.
-func (s *site) awaitFailure(topic, reason string) private.MirrorPartition {
+func (s *site) awaitFailure(topic, reason string) kctlmsg.MirrorPartition {
 	s.T.Helper()
-	return s.awaitFirst(topic, "the failure: "+reason, func(p private.MirrorPartition) bool {
-		return p.State == private.StateFailed && strings.Contains(p.Error, reason) && p.HighWatermark >= 0
+	return s.awaitFirst(topic, "the failure: "+reason, func(p kctlmsg.MirrorPartition) bool {
+		return p.State == kctlmsg.StateFailed && strings.Contains(p.Error, reason) && p.HighWatermark >= 0
 	})
 }
 
 // recoverOne recovers the one failed partition, and returns what it loses.
-func (s *site) recoverOne() (loss private.MirrorLoss) {
+func (s *site) recoverOne() (loss kctlmsg.MirrorLoss) {
 	s.T.Helper()
 	s.Eventually(func() error { // it is refused while a leader is changing
-		reply, err := private.ChangeMirror.Call(s.Ctx(), s.Client,
-			private.ChangeMirrorRequest{Name: "old", Action: private.MirrorRecover})
+		reply, err := kctlmsg.ChangeMirror.Call(s.Ctx(), s.Client,
+			kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorRecover})
 		if err = cmp.Or(err, reply.Err()); err != nil || len(reply.Losses) != 1 {
 			return fmt.Errorf("losses %+v: %v", reply.Losses, err)
 		}
@@ -96,7 +96,7 @@ func (s *site) createOnBrokers(topic string, replicas [][]int32, configs ...stri
 		t.ReplicaAssignment = append(t.ReplicaAssignment,
 			kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: int32(i), Replicas: r})
 	}
-	for name, value := range rig.ParseSettings(configs...) {
+	for name, value := range testcluster.ParseSettings(configs...) {
 		t.Configs = append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: &value})
 	}
 	req := kmsg.CreateTopicsRequest{TimeoutMillis: 60_000, Topics: []kmsg.CreateTopicsRequestTopic{t}}
@@ -123,7 +123,7 @@ func (s *site) awaitKnown(topic string, known bool) {
 
 func TestEmptyPartitionGetsTheSourcesOffsets(t *testing.T) {
 	testkit.SlowParallel(t)
-	source, local := startSite(t, 1, rig.Topic("empty", 1)), startSite(t, 3)
+	source, local := startSite(t, 1, testcluster.Topic("empty", 1)), startSite(t, 3)
 	source.Produce("empty", 0, slices.Repeat([]string{"gone"}, 1000)...)
 	source.trim("empty", 1000)
 	local.create("old", source)
@@ -138,8 +138,8 @@ func TestEmptyPartitionGetsTheSourcesOffsets(t *testing.T) {
 
 func TestLogStartFollowsAnIdleSourceAndANewLeader(t *testing.T) {
 	testkit.SlowParallel(t)
-	source := startSite(t, 1, rig.Topic("t", 1))
-	local := startSite(t, 3, rig.Set("karst.mirror.delete.delay.ms=0"))
+	source := startSite(t, 1, testcluster.Topic("t", 1))
+	local := startSite(t, 3, testcluster.Set("karst.mirror.delete.delay.ms=0"))
 	source.Produce("t", 0, "a", "b", "c", "d")
 	local.create("old", source)
 	leader := topicOf(local.awaitEnd("old", "t", 0, 4), "t").Partitions[0].Leader
@@ -153,29 +153,29 @@ func TestLogStartFollowsAnIdleSourceAndANewLeader(t *testing.T) {
 
 func TestLogStartStaysWhereRetentionIsLocal(t *testing.T) {
 	testkit.SlowParallel(t)
-	source := startSite(t, 1, rig.Topic("kept", 1))
-	local := startSite(t, 1, rig.Set("karst.mirror.delete.delay.ms=0"))
+	source := startSite(t, 1, testcluster.Topic("kept", 1))
+	local := startSite(t, 1, testcluster.Set("karst.mirror.delete.delay.ms=0"))
 	source.Produce("kept", 0, "a", "b")
 	local.create("old", source, "topic.properties.exclude=retention.*")
 	local.awaitEnd("old", "kept", 0, 2)
 	source.trim("kept", 2)
 	source.Produce("kept", 0, "c")
 	local.awaitEnd("old", "kept", 0, 3)
-	local.change("old", private.MirrorCutover)
-	local.awaitState("old", private.StateStopped)
+	local.change("old", kctlmsg.MirrorCutover)
+	local.awaitState("old", kctlmsg.StateStopped)
 	local.wantRecords("kept", 0, "0:a", "1:b", "2:c")
 }
 
 func TestPendingLogStartSurvivesALeaderChange(t *testing.T) {
 	testkit.SlowParallel(t)
-	source, local := startSite(t, 1, rig.Topic("cut", 1), rig.Topic("t", 1)), startSite(t, 3)
+	source, local := startSite(t, 1, testcluster.Topic("cut", 1), testcluster.Topic("t", 1)), startSite(t, 3)
 	local.create("old", source)
 	for _, topic := range []string{"cut", "t"} {
 		source.Produce(topic, 0, "a", "b", "c")
 		local.awaitEnd("old", topic, 0, 3)
 		source.trim(topic, 2)
 	}
-	before := topicOf(local.await("old", "a pending start", func(m private.Mirror) bool {
+	before := topicOf(local.await("old", "a pending start", func(m kctlmsg.Mirror) bool {
 		now := topicOf(m, "t")
 		return len(now.Pending) == 1 && now.Pending[0].Unexpired == 2 && now.Partitions[0].Leader > 0
 	}), "t")
@@ -186,13 +186,13 @@ func TestPendingLogStartSurvivesALeaderChange(t *testing.T) {
 	source.Produce("t", 0, "d")
 	local.awaitEnd("old", "t", 0, 4)
 	// The new leader counts the unexpired offsets again, and does not hold up the copy for that.
-	local.await("old", fmt.Sprintf("%+v to be pending", before.Pending), func(m private.Mirror) bool {
+	local.await("old", fmt.Sprintf("%+v to be pending", before.Pending), func(m kctlmsg.Mirror) bool {
 		return slices.Equal(topicOf(m, "t").Pending, before.Pending)
 	})
-	local.change("old", private.MirrorFailover, "t")
-	local.change("old", private.MirrorCutover, "cut")
-	local.await("old", "the cut-over", func(m private.Mirror) bool {
-		return topicOf(m, "cut").State == private.StateStopped
+	local.change("old", kctlmsg.MirrorFailover, "t")
+	local.change("old", kctlmsg.MirrorCutover, "cut")
+	local.await("old", "the cut-over", func(m kctlmsg.Mirror) bool {
+		return topicOf(m, "cut").State == kctlmsg.StateStopped
 	})
 	local.wantRecords("cut", 0, "2:c")
 	local.wantRecords("t", 0, "0:a", "1:b", "2:c", "3:d")
@@ -200,39 +200,39 @@ func TestPendingLogStartSurvivesALeaderChange(t *testing.T) {
 
 func TestPendingLogStartIsAppliedWhenDue(t *testing.T) {
 	testkit.SlowParallel(t)
-	source := startSite(t, 1, rig.Topic("t", 1))
-	local := startSite(t, 1, rig.Set("karst.mirror.delete.delay.ms=300"))
+	source := startSite(t, 1, testcluster.Topic("t", 1))
+	local := startSite(t, 1, testcluster.Set("karst.mirror.delete.delay.ms=300"))
 	source.Produce("t", 0, "a", "b")
 	local.create("old", source)
 	local.awaitEnd("old", "t", 0, 2)
 	source.trim("t", 1)
 	local.awaitOffsets("t", 1, 2)
-	local.await("old", "nothing pending", func(m private.Mirror) bool { return len(topicOf(m, "t").Pending) == 0 })
+	local.await("old", "nothing pending", func(m kctlmsg.Mirror) bool { return len(topicOf(m, "t").Pending) == 0 })
 }
 
 func TestRecordsDeletedDuringAPauseAreCounted(t *testing.T) {
 	t.Parallel()
-	source, local := startSite(t, 1, rig.Topic("t", 1)), startSite(t, 1, rig.OnDisk(t.TempDir()))
+	source, local := startSite(t, 1, testcluster.Topic("t", 1)), startSite(t, 1, testcluster.OnDisk(t.TempDir()))
 	source.Produce("t", 0, "a")
 	local.create("old", source)
 	local.awaitEnd("old", "t", 0, 1)
-	local.change("old", private.MirrorPause)
+	local.change("old", kctlmsg.MirrorPause)
 	local.Brokers[0].Restart() // no fetch is in flight afterwards
-	local.awaitState("old", private.StatePaused)
+	local.awaitState("old", kctlmsg.StatePaused)
 	source.Produce("t", 0, "b", "c", "d")
 	source.trim("t", 3)
 	if m := local.status("old"); m.LagRecords != -1 {
 		t.Errorf("the lag of a paused mirror is %d, want unknown", m.LagRecords)
 	}
-	local.change("old", private.MirrorResume)
-	local.awaitFirst("t", "2 missed records", func(p private.MirrorPartition) bool { return p.Missed == 2 })
+	local.change("old", kctlmsg.MirrorResume)
+	local.awaitFirst("t", "2 missed records", func(p kctlmsg.MirrorPartition) bool { return p.Missed == 2 })
 	local.wantRecords("t", 0, "0:a", "3:d")
 }
 
 func TestUncleanElectionAtTheSourceFailsTheMirrorUntilRecover(t *testing.T) {
 	testkit.SlowParallel(t)
-	source, dir := startSite(t, 5, rig.OnDisk(t.TempDir())), t.TempDir()
-	local := startSite(t, 3, rig.OnDisk(dir))
+	source, dir := startSite(t, 5, testcluster.OnDisk(t.TempDir())), t.TempDir()
+	local := startSite(t, 3, testcluster.OnDisk(dir))
 	source.createOnBrokers("t", [][]int32{{4, 5}, {1, 2}}, "unclean.leader.election.enable=true", "min.insync.replicas=1")
 	source.Produce("t", 0, "both")
 	startFifth := source.takeDown(5)
@@ -281,8 +281,8 @@ func TestUncleanElectionAtTheSourceFailsTheMirrorUntilRecover(t *testing.T) {
 
 func TestDeletedSourceTopicLeavesTheMirrorTopicIntact(t *testing.T) {
 	testkit.SlowParallel(t)
-	source := startSite(t, 1, rig.Topic("deleted", 1), rig.Topic("replaced", 1))
-	local := startSite(t, 1, rig.Set("karst.mirror.delete.delay.ms=0"))
+	source := startSite(t, 1, testcluster.Topic("deleted", 1), testcluster.Topic("replaced", 1))
+	local := startSite(t, 1, testcluster.Set("karst.mirror.delete.delay.ms=0"))
 	local.create("old", source)
 	for _, topic := range []string{"deleted", "replaced"} {
 		source.Produce(topic, 0, "a", "b")
@@ -316,7 +316,7 @@ func (s *site) onlyBroker() int32 {
 
 func TestThrottleLimitsMirroringUntilItIsLifted(t *testing.T) {
 	testkit.SlowParallel(t)
-	source, local := startSite(t, 1, rig.Topic("t", 1)), startSite(t, 1)
+	source, local := startSite(t, 1, testcluster.Topic("t", 1)), startSite(t, 1)
 	const batches, rate = 24, "mirror.replication.throttled.rate"
 	for range batches { // more than one large fetch
 		r := &kgo.Record{Topic: "t", Value: make([]byte, 300<<10)}
@@ -325,10 +325,10 @@ func TestThrottleLimitsMirroringUntilItIsLifted(t *testing.T) {
 	}
 	local.AlterConfigs("", rate+"=100")
 	local.create("old", source)
-	local.awaitFirst("t", "one batch", func(p private.MirrorPartition) bool {
+	local.awaitFirst("t", "one batch", func(p kctlmsg.MirrorPartition) bool {
 		return p.HighWatermark == 1 && p.LagRecords == batches-1
 	})
-	local.awaitFirst("t", "time to pass without a second batch", func(p private.MirrorPartition) bool {
+	local.awaitFirst("t", "time to pass without a second batch", func(p kctlmsg.MirrorPartition) bool {
 		return p.HighWatermark == 1 && p.BytesPerSecond < 250<<10
 	})
 	local.AlterConfigs("", rate)
@@ -337,20 +337,20 @@ func TestThrottleLimitsMirroringUntilItIsLifted(t *testing.T) {
 
 func TestLagIsUnknownUntilTheSourceResponds(t *testing.T) {
 	t.Parallel()
-	source := startSite(t, 1, rig.Topic("t", 1), rig.OnDisk(t.TempDir()))
-	local := startSite(t, 1, rig.OnDisk(t.TempDir()))
+	source := startSite(t, 1, testcluster.Topic("t", 1), testcluster.OnDisk(t.TempDir()))
+	local := startSite(t, 1, testcluster.OnDisk(t.TempDir()))
 	source.Produce("t", 0, "a")
 	local.create("old", source)
 	local.awaitEnd("old", "t", 0, 1)
 	startSource := source.takeDown(1)
 	local.Brokers[0].Restart()
-	p := local.awaitFirst("t", "an error", func(p private.MirrorPartition) bool { return p.Error != "" })
-	if p.LagRecords != -1 || p.LagMs != -1 || p.State != private.StateMirroring {
+	p := local.awaitFirst("t", "an error", func(p kctlmsg.MirrorPartition) bool { return p.Error != "" })
+	if p.LagRecords != -1 || p.LagMs != -1 || p.State != kctlmsg.StateMirroring {
 		t.Errorf("%+v", p)
 	}
 	startSource()
 	source.Produce("t", 0, "b")
-	local.awaitFirst("t", "the copy to go on", func(p private.MirrorPartition) bool {
+	local.awaitFirst("t", "the copy to go on", func(p kctlmsg.MirrorPartition) bool {
 		return p.HighWatermark == 2 && p.LagRecords == 0 && p.Error == ""
 	})
 }

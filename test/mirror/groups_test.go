@@ -102,17 +102,17 @@ func (s *site) awaitNoMembers(group string) {
 	})
 }
 
-func notesMention(notes []private.MirrorNote, group, text string) bool {
-	return slices.ContainsFunc(notes, func(n private.MirrorNote) bool {
+func notesMention(notes []kctlmsg.MirrorNote, group, text string) bool {
+	return slices.ContainsFunc(notes, func(n kctlmsg.MirrorNote) bool {
 		return n.Group == group && strings.Contains(n.Text, text)
 	})
 }
 
 func TestGroupOffsetsAreMirroredExceptForLocalConsumers(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, rig.Topic("t", 1), rig.Topic("other", 1), rig.Topic("private", 1))
-	here := startSite(t, 3, rig.Set("offsets.topic.num.partitions=3"),
-		rig.Set("group.initial.rebalance.delay.ms=0"))
+	old := startSite(t, 1, testcluster.Topic("t", 1), testcluster.Topic("other", 1), testcluster.Topic("private", 1))
+	here := startSite(t, 3, testcluster.Set("offsets.topic.num.partitions=3"),
+		testcluster.Set("group.initial.rebalance.delay.ms=0"))
 	old.Produce("t", 0, tenValues...)
 	old.Produce("other", 0, tenValues...)
 	for _, group := range []string{"a", "b", "c", "moved", "test-1"} { // on every coordinator
@@ -132,12 +132,12 @@ func TestGroupOffsetsAreMirroredExceptForLocalConsumers(t *testing.T) {
 	here.awaitCommittedOffset("ahead", "t", 12)
 
 	// A paused mirror sees nothing, and new settings make it forget what it has seen.
-	here.change("old", private.MirrorPause)
+	here.change("old", kctlmsg.MirrorPause)
 	old.commitAt("a", "t", 1)
-	here.Must(here.try(private.ChangeMirrorRequest{
-		Name: "old", Action: private.MirrorAlter, Settings: rig.ParseSettings("groups.exclude=test-.*,nobody"),
+	here.Must(here.try(kctlmsg.ChangeMirrorRequest{
+		Name: "old", Action: kctlmsg.MirrorAlter, Settings: testcluster.ParseSettings("groups.exclude=test-.*,nobody"),
 	}).Err())
-	here.change("old", private.MirrorResume)
+	here.change("old", kctlmsg.MirrorResume)
 	here.awaitCommittedOffset("a", "t", 1)
 
 	reader, values := here.member("moved", "t", 4)
@@ -152,13 +152,13 @@ func TestGroupOffsetsAreMirroredExceptForLocalConsumers(t *testing.T) {
 	here.awaitNoMembers("moved")
 	here.awaitGroupRound(old, "other")
 	here.wantCommittedOffset("moved", "t", 8)
-	here.await("old", "a note", func(m private.Mirror) bool { return notesMention(m.Skipped, "moved", "stays at offset 8") })
+	here.await("old", "a note", func(m kctlmsg.Mirror) bool { return notesMention(m.Skipped, "moved", "stays at offset 8") })
 
 	old.commitAt("b", "t", 6) // the last copy must bring it
-	here.change("old", private.MirrorCutover, "t")
-	here.await("old", "the advice", func(m private.Mirror) bool { return notesMention(m.Waiting, "moved", "start them") })
+	here.change("old", kctlmsg.MirrorCutover, "t")
+	here.await("old", "the advice", func(m kctlmsg.Mirror) bool { return notesMention(m.Waiting, "moved", "start them") })
 	here.member("moved", "t", 1)
-	here.await("old", "the cut-over", func(m private.Mirror) bool { return topicOf(m, "t").State == private.StateStopped })
+	here.await("old", "the cut-over", func(m kctlmsg.Mirror) bool { return topicOf(m, "t").State == kctlmsg.StateStopped })
 	here.wantCommittedOffset("b", "t", 6)
 	here.wantCommittedOffset("moved", "t", 8)
 	old.commitAt("b", "t", 9)
@@ -170,15 +170,15 @@ func TestGroupOffsetsAreMirroredExceptForLocalConsumers(t *testing.T) {
 
 func TestMirrorHasCaughtUpOnlyWithTheOffsetsOfItsGroups(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, append(smallGroupTopics, rig.Topic("t", 1))...)
-	hourly := rig.Set("mirror.metadata.refresh.interval.ms=3600000")
+	old := startSite(t, 1, append(smallGroupTopics, testcluster.Topic("t", 1))...)
+	hourly := testcluster.Set("mirror.metadata.refresh.interval.ms=3600000")
 	here := startSite(t, 1, append(smallGroupTopics, hourly)...)
 	old.Produce("t", 0, tenValues...)
 	old.commitAt("app", "t", 4)
 	old.commitAt("ahead", "t", 12)
 	wantOffsets := func() {
 		t.Helper()
-		here.await("old", "the mirror to catch up", func(m private.Mirror) bool {
+		here.await("old", "the mirror to catch up", func(m kctlmsg.Mirror) bool {
 			done, _ := mirrorops.CaughtUp(m, 0, 0)
 			return done
 		})
@@ -187,9 +187,9 @@ func TestMirrorHasCaughtUpOnlyWithTheOffsetsOfItsGroups(t *testing.T) {
 	}
 	here.create("old", old)
 	wantOffsets()
-	here.change("old", private.MirrorFailover, "t")
+	here.change("old", kctlmsg.MirrorFailover, "t")
 	here.deleteTopic("t")
-	here.change("old", private.MirrorResume)
+	here.change("old", kctlmsg.MirrorResume)
 	wantOffsets()
 }
 
@@ -256,16 +256,16 @@ func (s *site) shareBeat(epoch int32) {
 
 func TestCutoverWaitsForGroupsOfEveryType(t *testing.T) {
 	testkit.SlowParallel(t)
-	small := rig.Set("share.coordinator.state.topic.num.partitions=1")
-	prompt := rig.Set("group.initial.rebalance.delay.ms=0")
+	small := testcluster.Set("share.coordinator.state.topic.num.partitions=1")
+	prompt := testcluster.Set("group.initial.rebalance.delay.ms=0")
 	// The members below send no heartbeats.
-	patient := []rig.Option{small, prompt}
+	patient := []testcluster.Option{small, prompt}
 	for _, kind := range []string{"consumer", "share", "streams"} {
-		patient = append(patient, rig.Set("group."+kind+".session.timeout.ms=60000"))
+		patient = append(patient, testcluster.Set("group."+kind+".session.timeout.ms=60000"))
 	}
-	old := startSite(t, 1, append(patient, rig.Topic("t", 1), rig.Topic("other", 1))...)
-	here := startSite(t, 1, small, prompt, rig.Set("group.share.min.heartbeat.interval.ms=100"),
-		rig.Set("group.share.heartbeat.interval.ms=100"))
+	old := startSite(t, 1, append(patient, testcluster.Topic("t", 1), testcluster.Topic("other", 1))...)
+	here := startSite(t, 1, small, prompt, testcluster.Set("group.share.min.heartbeat.interval.ms=100"),
+		testcluster.Set("group.share.heartbeat.interval.ms=100"))
 	old.Produce("t", 0, tenValues...)
 	old.Produce("other", 0, "x")
 	classic, _ := old.member("classic", "t", 3)
@@ -276,8 +276,8 @@ func TestCutoverWaitsForGroupsOfEveryType(t *testing.T) {
 		beat(0)
 	}
 	here.create("old", old, "topics.include=t", "groups.exclude=excluded")
-	here.change("old", private.MirrorCutover)
-	m := here.await("old", "four groups", func(m private.Mirror) bool {
+	here.change("old", kctlmsg.MirrorCutover)
+	m := here.await("old", "four groups", func(m kctlmsg.Mirror) bool {
 		return !slices.ContainsFunc([]string{"classic", "consumer", "streams", "share"}, func(group string) bool {
 			return !notesMention(m.Waiting, group, "still has active members")
 		})
@@ -294,7 +294,7 @@ func TestCutoverWaitsForGroupsOfEveryType(t *testing.T) {
 	old.startShareGroupAt("share", "t", 8)
 	old.Eventually(func() error { return classic.CommitUncommittedOffsets(old.Ctx()) })
 	classic.Close()
-	here.awaitState("old", private.StateStopped)
+	here.awaitState("old", kctlmsg.StateStopped)
 
 	here.wantCommittedOffset("consumer", "t", 5)
 	here.wantCommittedOffset("streams", "t", 6)
@@ -309,37 +309,37 @@ func TestCutoverWaitsForGroupsOfEveryType(t *testing.T) {
 
 func TestCutoverWaitsForAnOffsetThatCannotBeMirrored(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, rig.Topic("t", 1))
-	here := startSite(t, 1, rig.Set("offset.metadata.max.bytes=2"))
+	old := startSite(t, 1, testcluster.Topic("t", 1))
+	here := startSite(t, 1, testcluster.Set("offset.metadata.max.bytes=2"))
 	old.Produce("t", 0, "a")
 	old.commitAt("wordy", "t", 1)
 	here.create("old", old)
-	here.change("old", private.MirrorCutover)
-	here.await("old", "the refusal", func(m private.Mirror) bool {
+	here.change("old", kctlmsg.MirrorCutover)
+	here.await("old", "the refusal", func(m kctlmsg.Mirror) bool {
 		return notesMention(m.Waiting, "wordy", "increase offset.metadata.max.bytes")
 	})
 	_, err := old.Admin.DeleteGroup(old.Ctx(), "wordy")
 	old.Must(err)
-	here.awaitState("old", private.StateStopped)
+	here.awaitState("old", kctlmsg.StateStopped)
 }
 
 func TestCutoverWaitsForAGroupThatReadsAnotherLocalTopic(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, rig.Topic("t", 1))
-	here := startSite(t, 1, rig.Topic("moved", 1), rig.Set("group.initial.rebalance.delay.ms=0"))
+	old := startSite(t, 1, testcluster.Topic("t", 1))
+	here := startSite(t, 1, testcluster.Topic("moved", 1), testcluster.Set("group.initial.rebalance.delay.ms=0"))
 	here.Produce("moved", 0, "m")
 	reader, _ := here.member("both", "moved", 1)
 	old.Produce("t", 0, tenValues...)
 	old.commitAt("both", "t", 4)
 	here.create("old", old)
-	here.change("old", private.MirrorCutover)
-	m := here.await("old", "the outcome", func(m private.Mirror) bool {
-		return m.State == private.StateStopped || notesMention(m.Waiting, "both", "stop its consumers in this cluster")
+	here.change("old", kctlmsg.MirrorCutover)
+	m := here.await("old", "the outcome", func(m kctlmsg.Mirror) bool {
+		return m.State == kctlmsg.StateStopped || notesMention(m.Waiting, "both", "stop its consumers in this cluster")
 	})
-	if m.State == private.StateStopped {
+	if m.State == kctlmsg.StateStopped {
 		t.Fatal("the cut-over has ended without the group's offset")
 	}
 	reader.Close()
-	here.awaitState("old", private.StateStopped)
+	here.awaitState("old", kctlmsg.StateStopped)
 	here.wantCommittedOffset("both", "t", 4)
 }

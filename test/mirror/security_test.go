@@ -34,13 +34,13 @@ const (
 // securedSource has TLS with client certificates, SASL and ACLs. Its client is a super user.
 type securedSource struct {
 	*site
-	auth dial.Settings // of the user "mirror", who has no rights yet
+	auth clientauth.Settings // of the user "mirror", who has no rights yet
 }
 
 func startSecuredSource(t *testing.T) securedSource {
 	ca := certstest.NewCA("ca")
 	server, client := ca.Issue("broker"), ca.Issue("client")
-	opts := rig.Set(
+	opts := testcluster.Set(
 		"listener.security.protocol.map=PLAINTEXT:SASL_SSL", "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512",
 		"listener.name.plaintext.plain.sasl.jaas.config="+
 			`org.apache.kafka.common.security.plain.PlainLoginModule required user_root="root";`,
@@ -48,14 +48,14 @@ func startSecuredSource(t *testing.T) securedSource {
 		"ssl.truststore.certificates="+ca.CertPEM, "listener.name.plaintext.ssl.client.auth=required",
 		"authorizer.class.name="+authorizer, "super.users=User:root", "offsets.topic.num.partitions=1",
 	)
-	s := securedSource{site: &site{rig.Start(t, 1, rig.Loopback, rig.Lightweight, opts)}}
-	s.auth = dial.Settings{
-		dial.Bootstrap: s.address(), dial.Protocol: "SASL_SSL", dial.Mechanism: "PLAIN", dial.Username: "root",
-		dial.Password: "root", dial.TrustedCAs: ca.CertPEM, dial.Chain: client.CertPEM, dial.Key: client.KeyPEM,
+	s := securedSource{site: &site{testcluster.Start(t, 1, testcluster.Loopback, testcluster.Lightweight, opts)}}
+	s.auth = clientauth.Settings{
+		clientauth.Bootstrap: s.address(), clientauth.Protocol: "SASL_SSL", clientauth.Mechanism: "PLAIN", clientauth.Username: "root",
+		clientauth.Password: "root", clientauth.TrustedCAs: ca.CertPEM, clientauth.Chain: client.CertPEM, clientauth.Key: client.KeyPEM,
 	}
 	s.AuthOptions = certstest.Must(s.auth.Options())
 	s.Connect()
-	s.auth[dial.Mechanism], s.auth[dial.Username], s.auth[dial.Password] = "SCRAM-SHA-512", "mirror", mirrorPassword
+	s.auth[clientauth.Mechanism], s.auth[clientauth.Username], s.auth[clientauth.Password] = "SCRAM-SHA-512", "mirror", mirrorPassword
 	user := kadm.UpsertSCRAM{User: "mirror", Mechanism: kadm.ScramSha512, Iterations: 4096, Password: mirrorPassword}
 	s.Eventually(func() error {
 		altered, err := s.Admin.AlterUserSCRAMs(s.Ctx(), nil, []kadm.UpsertSCRAM{user})
@@ -128,8 +128,8 @@ func (s *site) awaitAccess(want ...string) {
 func TestMirrorOfASecuredSource(t *testing.T) {
 	testkit.SlowParallel(t)
 	old, audit := startSecuredSource(t), filepath.Join(t.TempDir(), "audit.log")
-	here := startSite(t, 1, rig.Set("karst.mirror.key="+mirrorKey, "karst.audit.log="+audit),
-		rig.Set("authorizer.class.name="+authorizer, "super.users=User:ANONYMOUS"))
+	here := startSite(t, 1, testcluster.Set("karst.mirror.key="+mirrorKey, "karst.audit.log="+audit),
+		testcluster.Set("authorizer.class.name="+authorizer, "super.users=User:ANONYMOUS"))
 	old.grant(allowing("alice", kadm.OpRead).Topics("t"))
 	old.grant(allowing("bob", kadm.OpRead).Topics("t"))
 	old.setQuota(kadm.AlterClientQuotaOp{Value: 1000})
@@ -145,33 +145,33 @@ func TestMirrorOfASecuredSource(t *testing.T) {
 	if got := here.Read("t", 0, 2); !slices.Equal(got, []string{"0:a", "1:b"}) {
 		t.Fatal(got)
 	}
-	missesGroups := func(m private.Mirror) bool {
+	missesGroups := func(m kctlmsg.Mirror) bool {
 		o := mirror.Obstacles(m, 0)
 		return len(o) == 1 && strings.Contains(o[0].Reason, "does not have Describe on groups")
 	}
 	here.await("old", "the obstacle of hidden groups", missesGroups)
-	here.change("old", private.MirrorCutover)
-	here.await("old", "the right on groups", func(m private.Mirror) bool {
+	here.change("old", kctlmsg.MirrorCutover)
+	here.await("old", "the right on groups", func(m kctlmsg.Mirror) bool {
 		return notesMention(m.Waiting, "", "Describe on group *")
 	})
-	here.change("old", private.MirrorCancel)
+	here.change("old", kctlmsg.MirrorCancel)
 
 	onCluster := allowing("mirror", kadm.OpDescribe, kadm.OpDescribeConfigs).Clusters()
 	old.grant(onCluster)
-	here.await("old", "the group", func(m private.Mirror) bool {
+	here.await("old", "the group", func(m kctlmsg.Mirror) bool {
 		return notesMention(m.MissingPermissions, "app", "grant Describe") && missesGroups(m)
 	})
 	old.grant(allowing("mirror", kadm.OpDescribe).Groups("*"))
 	here.awaitCommittedOffset("app", "t", 1)
 	here.awaitAccess("alice", "bob", "mirror", "1000")
-	here.await("old", "the counts", func(m private.Mirror) bool {
+	here.await("old", "the counts", func(m kctlmsg.Mirror) bool {
 		return len(m.MissingPermissions) == 0 && m.Groups == 1 && m.ACLs == 7 && m.Quotas == 1 &&
 			slices.Equal(m.UsersToCreate, []string{"alice", "bob", "mirror"}) && len(mirror.Obstacles(m, 0)) == 0
 	})
 
 	old.revoke(onCluster) // a source that reveals nothing revokes nothing
 	// It refuses ACLs, quotas and users, the list of configured groups, and app's settings.
-	here.await("old", "the refusals", func(m private.Mirror) bool { return len(m.MissingPermissions) == 5 })
+	here.await("old", "the refusals", func(m kctlmsg.Mirror) bool { return len(m.MissingPermissions) == 5 })
 	here.awaitAccess("alice", "bob", "mirror", "1000")
 	old.revoke(allowing("bob", kadm.OpRead).Topics("t"))
 	old.revoke(allowing("alice", kadm.OpRead).Topics("t"))
@@ -189,8 +189,8 @@ func TestMirrorOfASecuredSource(t *testing.T) {
 		return fmt.Errorf("the audit log lacks the revocation: %v\n%s", err, text)
 	})
 
-	here.change("old", private.MirrorCutover)
-	here.awaitState("old", private.StateStopped)
+	here.change("old", kctlmsg.MirrorCutover)
+	here.awaitState("old", kctlmsg.StateStopped)
 	here.awaitAccess("bob", "mirror")
 }
 
@@ -213,10 +213,10 @@ func TestSecretsOfAMirrorAreNeverReadable(t *testing.T) {
 	shown := map[string][]byte{}
 	show := func(reply any) { shown[fmt.Sprint("answer ", len(shown))] = certstest.Must(json.Marshal(reply)) }
 	start := func(key string) *site {
-		return startSite(t, 1, rig.OnDisk(dir), rig.Logs(log), rig.Set("karst.mirror.key="+key,
+		return startSite(t, 1, testcluster.OnDisk(dir), testcluster.Logs(log), testcluster.Set("karst.mirror.key="+key,
 			"karst.audit.log="+filepath.Join(dir, "audit.log"), "offsets.topic.num.partitions=1"))
 	}
-	wantRejected := func(reply any, f private.Failure, want string) {
+	wantRejected := func(reply any, f kctlmsg.Failure, want string) {
 		t.Helper()
 		show(reply)
 		if !strings.Contains(f.Reason, want) {
@@ -237,7 +237,7 @@ func TestSecretsOfAMirrorAreNeverReadable(t *testing.T) {
 	wantRejected(plan, plan.Failure, "do not read files")
 	show(here.awaitEnd("old", "t", 0, 2))
 	for _, change := range []string{"bootstrap.servers=" + here.address(), "security.protocol=SASL_PLAINTEXT"} {
-		q := private.ChangeMirrorRequest{Name: "old", Action: private.MirrorAlter, Settings: rig.ParseSettings(change)}
+		q := kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorAlter, Settings: testcluster.ParseSettings(change)}
 		reply := here.try(q)
 		wantRejected(reply, reply.Failure, "specify sasl.password and ssl.keystore.key again")
 	}
@@ -245,11 +245,11 @@ func TestSecretsOfAMirrorAreNeverReadable(t *testing.T) {
 
 	// With another key the mirror says why it waits, and goes on once it has the secrets again.
 	here = start(strings.ToUpper(mirrorKey))
-	show(here.await("old", "the key", func(m private.Mirror) bool {
+	show(here.await("old", "the key", func(m kctlmsg.Mirror) bool {
 		return strings.Contains(m.SourceError, "karst.mirror.key")
 	}))
 	old.Produce("t", 0, "c")
-	again := here.try(private.ChangeMirrorRequest{Name: "old", Action: private.MirrorAlter, Settings: old.auth})
+	again := here.try(kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorAlter, Settings: old.auth})
 	here.Must(again.Err())
 	show(again)
 	show(here.awaitEnd("old", "t", 0, 3))
@@ -267,7 +267,7 @@ func TestSecretsOfAMirrorAreNeverReadable(t *testing.T) {
 	}) || len(log.text) == 0 {
 		t.Fatal("the search does not reach the metadata log and the broker's log")
 	}
-	keyLine := strings.Split(old.auth[dial.Key], "\n")[1]
+	keyLine := strings.Split(old.auth[clientauth.Key], "\n")[1]
 	encoded := base64.StdEncoding.EncodeToString([]byte(mirrorPassword))[:36] // without the padded end
 	for where, text := range shown {
 		for _, secret := range []string{mirrorPassword, encoded, keyLine, mirrorKey} {

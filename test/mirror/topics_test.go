@@ -59,8 +59,8 @@ func (s *site) produceYearOld(topic string) {
 
 func TestMirrorTopicInheritsTheSourcesDefaultRetention(t *testing.T) {
 	t.Parallel()
-	old := startSite(t, 1, rig.Set("log.retention.hours=-1"), rig.Topic("ledger", 1))
-	here := startSite(t, 1, rig.Set("log.retention.check.interval.ms=50"))
+	old := startSite(t, 1, testcluster.Set("log.retention.hours=-1"), testcluster.Topic("ledger", 1))
+	here := startSite(t, 1, testcluster.Set("log.retention.check.interval.ms=50"))
 	old.produceYearOld("ledger")
 	here.create("old", old)
 	here.awaitEnd("old", "ledger", 0, 1)
@@ -69,23 +69,23 @@ func TestMirrorTopicInheritsTheSourcesDefaultRetention(t *testing.T) {
 	old.AlterConfigs("ledger", "retention.ms=1000") // a mistake
 	old.AlterConfigs("ledger", "segment.ms=3600000")
 	here.awaitSetting("ledger", "segment.ms", "3600000")
-	here.await("old", "the pending retention", func(m private.Mirror) bool {
+	here.await("old", "the pending retention", func(m kctlmsg.Mirror) bool {
 		pending := topicOf(m, "ledger").Pending
 		return len(pending) > 0 && pending[0].Setting == "retention.ms" && pending[0].Value == "1000"
 	})
 	here.awaitRetention()
 	here.wantRecords("ledger", 0, "0:old")
 
-	here.change("old", private.MirrorFailover)
-	here.awaitState("old", private.StateStopped)
+	here.change("old", kctlmsg.MirrorFailover)
+	here.awaitState("old", kctlmsg.StateStopped)
 	here.awaitRetention()
 	here.wantRecords("ledger", 0, "0:old")
 }
 
 func TestCreateReportsWhatItMirrorsAndRejectsTheRest(t *testing.T) {
 	t.Parallel()
-	old := startSite(t, 1, rig.Topic("orders", 2), rig.Topic("taken", 1))
-	here := startSite(t, 1, rig.Topic("taken", 1))
+	old := startSite(t, 1, testcluster.Topic("orders", 2), testcluster.Topic("taken", 1))
+	here := startSite(t, 1, testcluster.Topic("taken", 1))
 	old.Produce("orders", 1, "a", "b", "c")
 	here.create("empty", old, "topics.include=^$")
 
@@ -105,7 +105,7 @@ func TestCreateReportsWhatItMirrorsAndRejectsTheRest(t *testing.T) {
 	}()
 	defer func() { here.Must(notKafka.Close()); <-hangsUp }()
 	elsewhere := "bootstrap.servers=" + notKafka.Addr().String()
-	for want, plan := range map[string]private.MirrorPlan{
+	for want, plan := range map[string]kctlmsg.MirrorPlan{
 		"topic taken cannot be copied: a different topic": here.tryCreate("old", old, false),
 		"is this same cluster":                            here.tryCreate("old", here, false),
 		"cannot reach the source":                         here.tryCreate("old", old, false, elsewhere),
@@ -117,22 +117,22 @@ func TestCreateReportsWhatItMirrorsAndRejectsTheRest(t *testing.T) {
 			t.Errorf("got %q, want %q", plan.Reason, want)
 		}
 	}
-	all, err := private.DescribeMirrors.Call(here.Ctx(), here.Client, private.MirrorsRequest{})
+	all, err := kctlmsg.DescribeMirrors.Call(here.Ctx(), here.Client, kctlmsg.MirrorsRequest{})
 	if err != nil || len(all.Mirrors) != 1 || len(all.Mirrors[0].Topics) != 0 || all.Mirrors[0].Address != here.address() {
 		t.Fatalf("after dry runs and refusals: %+v, %v", all, err)
 	}
 
-	alter := private.ChangeMirrorRequest{Name: "empty", Action: private.MirrorAlter}
-	alter.Settings = rig.ParseSettings("bootstrap.servers=" + here.address())
+	alter := kctlmsg.ChangeMirrorRequest{Name: "empty", Action: kctlmsg.MirrorAlter}
+	alter.Settings = testcluster.ParseSettings("bootstrap.servers=" + here.address())
 	if rejection := here.try(alter); !strings.Contains(rejection.Reason, "but the mirror's source cluster is") {
 		t.Errorf("the address of another cluster: %+v", rejection)
 	}
-	alter.Settings = rig.ParseSettings("topics.include=.*")
+	alter.Settings = testcluster.ParseSettings("topics.include=.*")
 	if reply := here.try(alter); reply.Err() != nil || !mentions(reply.Notes, "topic taken cannot be copied") {
 		t.Errorf("more topics: %+v", reply)
 	}
 	here.awaitEnd("empty", "orders", 1, 3)
-	rejection := here.try(private.ChangeMirrorRequest{Name: "empty", Action: private.MirrorCutover})
+	rejection := here.try(kctlmsg.ChangeMirrorRequest{Name: "empty", Action: kctlmsg.MirrorCutover})
 	if !strings.Contains(rejection.Reason, "topic taken cannot be copied") {
 		t.Errorf("a cut-over that would leave a topic behind: %+v", rejection)
 	}
@@ -140,7 +140,7 @@ func TestCreateReportsWhatItMirrorsAndRejectsTheRest(t *testing.T) {
 
 func TestMirrorPicksUpNewTopicsAndRecreatesADeletedMirrorTopic(t *testing.T) {
 	t.Parallel()
-	old, here := startSite(t, 1, rig.Topic("orders", 1)), startSite(t, 1)
+	old, here := startSite(t, 1, testcluster.Topic("orders", 1)), startSite(t, 1)
 	old.Produce("orders", 0, "a")
 	here.create("old", old)
 	here.awaitEnd("old", "orders", 0, 1)
@@ -160,14 +160,14 @@ func TestMirrorPicksUpNewTopicsAndRecreatesADeletedMirrorTopic(t *testing.T) {
 
 func TestReverseMirrorFetchesOnlyMissingRecords(t *testing.T) {
 	t.Parallel()
-	first, second := startSite(t, 1, rig.Topic("equal", 1), rig.Topic("ahead", 1)), startSite(t, 1)
+	first, second := startSite(t, 1, testcluster.Topic("equal", 1), testcluster.Topic("ahead", 1)), startSite(t, 1)
 	first.Produce("equal", 0, "a")
 	first.Produce("ahead", 0, "a")
 	second.create("there", first)
 	second.awaitEnd("there", "equal", 0, 1)
 	second.awaitEnd("there", "ahead", 0, 1)
-	second.change("there", private.MirrorFailover)
-	second.awaitState("there", private.StateStopped)
+	second.change("there", kctlmsg.MirrorFailover)
+	second.awaitState("there", kctlmsg.StateStopped)
 	first.Produce("ahead", 0, "only at the first site")
 	first.AlterConfigs("equal", "max.message.bytes=78") // as a freeze leaves it
 	second.Produce("equal", 0, "b")
@@ -176,22 +176,22 @@ func TestReverseMirrorFetchesOnlyMissingRecords(t *testing.T) {
 	if plan := first.create("back", second); len(plan.Topics) != 2 || !plan.Topics[0].Adopted || !plan.Topics[1].Adopted {
 		t.Fatalf("the plan: %+v", plan)
 	}
-	first.await("back", "the divergence", func(m private.Mirror) bool {
+	first.await("back", "the divergence", func(m kctlmsg.Mirror) bool {
 		ahead := topicOf(m, "ahead")
-		return ahead.State == private.StateFailed && ahead.Partitions[0].HighWatermark == 2
+		return ahead.State == kctlmsg.StateFailed && ahead.Partitions[0].HighWatermark == 2
 	})
 	first.wantRecords("ahead", 0, "0:a", "1:only at the first site")
 	if err := first.produceError("ahead"); !errors.Is(err, kerr.PolicyViolation) {
 		t.Errorf("a write to the adopted topic: %v", err)
 	}
-	if lost := first.change("back", private.MirrorRecover).Losses; len(lost) != 1 || lost[0].From != 1 || lost[0].To != 2 {
+	if lost := first.change("back", kctlmsg.MirrorRecover).Losses; len(lost) != 1 || lost[0].From != 1 || lost[0].To != 2 {
 		t.Errorf("recover: %+v", lost)
 	}
 	second.Produce("ahead", 0, "c")
 	first.awaitEnd("back", "ahead", 0, 3)
 	first.awaitEnd("back", "equal", 0, 2)
-	first.change("back", private.MirrorFailover)
-	first.awaitState("back", private.StateStopped)
+	first.change("back", kctlmsg.MirrorFailover)
+	first.awaitState("back", kctlmsg.StateStopped)
 	first.Must(first.produceError("equal"))
 	first.wantRecords("ahead", 0, "0:a", "1:b", "2:c")
 	first.wantRecords("equal", 0, "0:a", "1:b")

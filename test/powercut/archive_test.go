@@ -1,4 +1,4 @@
-package powercut
+package powerloss
 
 import (
 	"fmt"
@@ -34,12 +34,12 @@ func withStore(t *testing.T) []string {
 func (s *testCluster) awaitArchived(topic string, end int64, tiered bool) {
 	s.Helper()
 	cl := s.NewClient(kgo.RequestRetries(0))
-	done := func(p private.ArchivedPartition) bool {
+	done := func(p kctlmsg.ArchivedPartition) bool {
 		return p.ArchivedEnd >= end && (!tiered || p.LocalStart >= end)
 	}
 	testkit.Eventually(s, fmt.Sprint(topic, " is archived up to ", end), func() bool {
 		return slices.ContainsFunc(cl.SeedBrokers(), func(b *kgo.Broker) bool {
-			a, err := private.DescribeArchive.Call(s.Context(), b, private.ArchiveRequest{Topic: topic})
+			a, err := kctlmsg.DescribeArchive.Call(s.Context(), b, kctlmsg.ArchiveRequest{Topic: topic})
 			return err == nil && len(a.Topics) > 0 && slices.ContainsFunc(a.Topics[0].Partitions, done)
 		})
 	})
@@ -47,7 +47,7 @@ func (s *testCluster) awaitArchived(topic string, end int64, tiered bool) {
 
 // leadPreferred waits until all replicas of a topic are in sync and the first leads. It returns
 // that one.
-func (s *testCluster) leadPreferred(topic string) *rig.Broker {
+func (s *testCluster) leadPreferred(topic string) *testcluster.Broker {
 	s.Helper()
 	admin, partition := s.admin(), kadm.TopicsSet{topic: {0: {}}}
 	req := &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}}}
@@ -81,7 +81,7 @@ func TestLogStartOfATieredTopicDoesNotJump(t *testing.T) {
 		s.powerCycle()
 		x.end(abort)
 		x.write("aborted too") // before the cut: its client would stay with a dead coordinator
-		var absent []*rig.Broker
+		var absent []*testcluster.Broker
 		if len(s.Brokers) > 1 {
 			absent = append(absent, s.leadPreferred(x.name))
 			s.cutPower(absent...)
@@ -116,7 +116,7 @@ func (s *testCluster) createOn(topic string, replicas []int32, pairs ...string) 
 	t := kmsg.CreateTopicsRequestTopic{Topic: topic, NumPartitions: -1, ReplicationFactor: -1}
 	t.ReplicaAssignment = []kmsg.CreateTopicsRequestTopicReplicaAssignment{{Replicas: replicas}}
 	pairs = append([]string{"unclean.leader.election.enable=true", "min.insync.replicas=1"}, pairs...)
-	for name, value := range rig.ParseSettings(pairs...) {
+	for name, value := range testcluster.ParseSettings(pairs...) {
 		t.Configs = append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: &value})
 	}
 	req := &kmsg.CreateTopicsRequest{TimeoutMillis: 60_000, Topics: []kmsg.CreateTopicsRequestTopic{t}}

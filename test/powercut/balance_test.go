@@ -1,4 +1,4 @@
-package powercut
+package powerloss
 
 import (
 	"fmt"
@@ -25,7 +25,7 @@ func TestAutoBalanceRelievesAFullDisk(t *testing.T) {
 		if err != nil || m.Controller < 0 {
 			return false
 		}
-		b, err := private.DescribeBalance.Call(s.Ctx(), asker.Broker(int(m.Controller)), private.BalanceRequest{})
+		b, err := kctlmsg.DescribeBalance.Call(s.Ctx(), asker.Broker(int(m.Controller)), kctlmsg.BalanceRequest{})
 		return err == nil && b.Cause == cause
 	}
 	atRest := func() bool { return causeIs("") }

@@ -1,4 +1,4 @@
-package powercut
+package powerloss
 
 import (
 	"encoding/json"
@@ -100,7 +100,7 @@ func (s *testCluster) setBrokerDurability(id int32, value string) {
 	s.AwaitImage()
 }
 
-func (s *testCluster) awaitFenced(b *rig.Broker) {
+func (s *testCluster) awaitFenced(b *testcluster.Broker) {
 	s.Helper()
 	admin := s.admin()
 	testkit.Eventually(s, "the broker is fenced", func() bool {
@@ -115,7 +115,7 @@ func (s *testCluster) awaitFenced(b *rig.Broker) {
 	s.AwaitImage()
 }
 
-func (s *testCluster) awaitStoredAsSynced(b *rig.Broker, topic string) {
+func (s *testCluster) awaitStoredAsSynced(b *testcluster.Broker, topic string) {
 	s.Helper()
 	testkit.Eventually(s, "the topic is stored as synced", func() bool {
 		var stored durability.Topics

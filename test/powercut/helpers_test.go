@@ -1,10 +1,10 @@
-// Package powercut cuts the power of whole brokers, to find state that is synced while something
+// Package powerloss cuts the power of whole brokers, to find state that is synced while something
 // that it depends on is not.
 //
 // The logs lie on a disk in memory, and the metadata log, which is always synced, on the real one.
 // No log is flushed in the background. A test decides what survives: a topic with
 // karst.durability=fsync keeps everything, any other only what the broker had a reason to sync.
-package powercut
+package powerloss
 
 import (
 	"fmt"
@@ -30,7 +30,7 @@ const (
 // testCluster is a cluster whose machines share one power supply.
 type testCluster struct {
 	*testing.T
-	rig.Cluster
+	testcluster.Cluster
 	reads int
 	// mayLose is set once a topic is not synced. Until then no cut may take a committed record.
 	mayLose atomic.Bool
@@ -51,14 +51,14 @@ func onEachSize(t *testing.T, test func(*testCluster), extra ...string) {
 func newCluster(t *testing.T, n int, extra ...string) *testCluster {
 	s := &testCluster{T: t}
 	s.mayLose.Store(slices.Contains(extra, allCached))
-	return s.open(n, rig.Set(extra...))
+	return s.open(n, testcluster.Set(extra...))
 }
 
 // newSource starts a broker that a mirror can reach.
-func newSource(t *testing.T) *testCluster { return (&testCluster{T: t}).open(1, rig.Loopback) }
+func newSource(t *testing.T) *testCluster { return (&testCluster{T: t}).open(1, testcluster.Loopback) }
 
-func (s *testCluster) open(n int, more rig.Option) *testCluster {
-	s.Cluster = rig.Start(s.T, n, rig.Logs(brokerLog{s}), rig.Set(
+func (s *testCluster) open(n int, more testcluster.Option) *testCluster {
+	s.Cluster = testcluster.Start(s.T, n, testcluster.Logs(brokerLog{s}), testcluster.Set(
 		"karst.flush.interval.ms=3600000", "group.initial.rebalance.delay.ms=0",
 		"offsets.topic.num.partitions=1", "share.coordinator.state.topic.num.partitions=1",
 	), more)
@@ -84,7 +84,7 @@ func (l brokerLog) Write(line []byte) (int, error) {
 }
 
 // cutPower takes the power from some machines at once.
-func (s *testCluster) cutPower(brokers ...*rig.Broker) {
+func (s *testCluster) cutPower(brokers ...*testcluster.Broker) {
 	s.Kill(brokers...)
 	for _, b := range brokers {
 		b.Disk.LoseUnsynced()

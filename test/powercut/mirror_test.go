@@ -1,4 +1,4 @@
-package powercut
+package powerloss
 
 import (
 	"testing"
@@ -42,7 +42,7 @@ func TestMirroredDataSurvivesPowerLoss(t *testing.T) {
 			source.create(topic, unsynced)
 			source.produce(topic, "a", "b")
 		}
-		_, err := s.mirrors().Create(s.Ctx(), private.CreateMirrorRequest{
+		_, err := s.mirrors().Create(s.Ctx(), kctlmsg.CreateMirrorRequest{
 			Name: "old", Settings: map[string]string{"bootstrap.servers": source.Brokers[0].Addr},
 		})
 		s.Must(err)
@@ -59,10 +59,10 @@ func TestMirroredDataSurvivesPowerLoss(t *testing.T) {
 			return source.admin().CommitAllOffsets(s.Ctx(), "g", offsets) == nil
 		})
 		s.awaitEnd("failed", 3)
-		endings := map[string]private.MirrorAction{"moved": private.MirrorCutover, "failed": private.MirrorFailover}
+		endings := map[string]kctlmsg.MirrorAction{"moved": kctlmsg.MirrorCutover, "failed": kctlmsg.MirrorFailover}
 		for topic, action := range endings {
-			q := private.ChangeMirrorRequest{Name: "old", Action: action, Topics: []string{topic}, TimeoutMs: 60_000}
-			_, err := s.mirrors().EndMirroring(s.Ctx(), q, func(private.Mirror) {})
+			q := kctlmsg.ChangeMirrorRequest{Name: "old", Action: action, Topics: []string{topic}, TimeoutMs: 60_000}
+			_, err := s.mirrors().EndMirroring(s.Ctx(), q, func(kctlmsg.Mirror) {})
 			s.Must(err)
 		}
 		source.cutAllPower()

@@ -1,4 +1,4 @@
-package powercut
+package powerloss
 
 import (
 	"testing"
@@ -16,7 +16,7 @@ func TestTrimAtCutoverSurvivesPowerLoss(t *testing.T) {
 		source := newSource(s.T)
 		source.create("t", unsynced)
 		source.produce("t", "secret", "secret", "kept")
-		create := private.CreateMirrorRequest{
+		create := kctlmsg.CreateMirrorRequest{
 			Name: "old", Settings: map[string]string{"bootstrap.servers": source.Brokers[0].Addr},
 		}
 		mirrors := s.mirrors()
@@ -31,8 +31,8 @@ func TestTrimAtCutoverSurvivesPowerLoss(t *testing.T) {
 		s.Must(err)
 		s.Must(deleted.Error())
 
-		cutover := private.ChangeMirrorRequest{Name: "old", Action: private.MirrorCutover, TimeoutMs: 60_000}
-		_, err = mirrors.EndMirroring(s.Ctx(), cutover, func(private.Mirror) {})
+		cutover := kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorCutover, TimeoutMs: 60_000}
+		_, err = mirrors.EndMirroring(s.Ctx(), cutover, func(kctlmsg.Mirror) {})
 		s.Must(err)
 		s.powerCycle()
 		s.want(s.read("t"), "[kept]")

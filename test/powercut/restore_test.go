@@ -1,4 +1,4 @@
-package powercut
+package powerloss
 
 import (
 	"errors"
@@ -61,12 +61,12 @@ func TestRestoreSurvivesPowerLoss(t *testing.T) {
 			unblock := old.blockLastDataObject(strings.TrimPrefix(url, "file://"), "hot")
 			old.cutAllPower()
 
-			q := private.RestoreRequest{TakeOver: true, OwnerIsGone: true}
+			q := kctlmsg.RestoreRequest{TakeOver: true, OwnerIsGone: true}
 			if n == 1 { // without a store of its own, no upload syncs the logs
-				q, settings = private.RestoreRequest{From: url}, []string{"karst.durability=" + unsynced}
+				q, settings = kctlmsg.RestoreRequest{From: url}, []string{"karst.durability=" + unsynced}
 			}
 			s := newCluster(t, n, settings...)
-			var plan private.RestorePlan
+			var plan kctlmsg.RestorePlan
 			testkit.Eventually(t, "the restore starts", func() bool {
 				var err error
 				plan, err = s.archives().StartRestore(s.Ctx(), q, func(archiveops.Progress) {})

@@ -279,13 +279,13 @@ func TestThrottledReassignmentsNeedAlterAndAreAudited(t *testing.T) {
 	}
 	root, ann := as("root"), as("ann")
 	create(t, root, "salaries", 1)
-	q := private.ReassignRequest{Throttle: 4096, Reassignments: []private.Reassignment{{Topic: "salaries", To: []int32{1}}, {Topic: "none"}}}
-	_, err := private.StartReassignments.Call(within(t), ann.SeedBrokers()[0], q)
+	q := kctlmsg.ReassignRequest{Throttle: 4096, Reassignments: []kctlmsg.Reassignment{{Topic: "salaries", To: []int32{1}}, {Topic: "none"}}}
+	_, err := kctlmsg.StartReassignments.Call(within(t), ann.SeedBrokers()[0], q)
 	if !errors.Is(err, kerr.ClusterAuthorizationFailed) {
 		t.Errorf("without Alter: %v", err)
 	}
 	testkit.Eventually(t, "root's move is accepted, and the other refused", func() bool {
-		a, err := private.StartReassignments.Call(within(t), root.SeedBrokers()[0], q)
+		a, err := kctlmsg.StartReassignments.Call(within(t), root.SeedBrokers()[0], q)
 		return err == nil && len(a.Reassignments) == 2 && a.Reassignments[0].Code == 0 && a.Reassignments[1].Code == kerr.UnknownTopicOrPartition.Code
 	})
 
@@ -295,7 +295,7 @@ func TestThrottledReassignmentsNeedAlterAndAreAudited(t *testing.T) {
 		t.Fatal(err)
 	}
 	traffic := func(cl *kgo.Client) (map[string]int64, error) {
-		a, err := private.DescribeBalance.Call(within(t), cl.SeedBrokers()[0], private.BalanceRequest{Inputs: true})
+		a, err := kctlmsg.DescribeBalance.Call(within(t), cl.SeedBrokers()[0], kctlmsg.BalanceRequest{Inputs: true})
 		return a.Traffic, err
 	}
 	testkit.Eventually(t, "root sees traffic", func() bool {

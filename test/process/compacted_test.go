@@ -137,7 +137,7 @@ func readCompacted(t *testing.T, c *proc.Cluster, logs string) {
 	cl := client(t, second.Addr, kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "1"))
 	_, end := offsets(t, cl, "t")
 	testkit.Eventually(t, "the batches have left the disk", func() bool {
-		a, err := private.DescribeArchive.Call(within(t), cl.Broker(2), private.ArchiveRequest{Topic: "t"})
+		a, err := kctlmsg.DescribeArchive.Call(within(t), cl.Broker(2), kctlmsg.ArchiveRequest{Topic: "t"})
 		return err == nil && len(a.Topics) == 1 && a.Topics[0].LedPartitions == 1 && a.Topics[0].Partitions[0].LocalStart >= end
 	})
 	readAsConsumer(t, second)

@@ -77,7 +77,7 @@ func startTransfers(b bank) *transfers {
 			for ctx.Err() == nil {
 				_ = b.copy(ctx, protocol, func([]*kgo.Record) bool { // the next member goes on
 					l.count(fmt.Sprint("copier ", protocol), "")
-					return tick.Sleep(ctx.Done(), 10*time.Millisecond)
+					return timeutil.Sleep(ctx.Done(), 10*time.Millisecond)
 				})
 			}
 		})
@@ -89,7 +89,7 @@ func (l *transfers) produce(ctx context.Context, protocol int) {
 	for n := 1; ctx.Err() == nil; n++ {
 		cl := l.client("root", transactional(ctx, "transfers", protocol)...)
 		keep := context.AfterFunc(ctx, cl.Close) // only that fails records which wait for a dead cluster
-		for ; tick.Sleep(ctx.Done(), 5*time.Millisecond); n++ {
+		for ; timeutil.Sleep(ctx.Done(), 5*time.Millisecond); n++ {
 			id, commit := fmt.Sprint(protocol, "-", n), n%4 != 0
 			if !commit {
 				id = "aborted-" + id

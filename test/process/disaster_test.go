@@ -130,13 +130,13 @@ func (b bank) kctl(args ...string) {
 }
 
 // awaitArchiveStatus returns the controller and its status, once ok accepts that.
-func (b bank) awaitArchiveStatus(what string, ok func(private.ArchiveStatus) bool) (controller *proc.Broker) {
+func (b bank) awaitArchiveStatus(what string, ok func(kctlmsg.ArchiveStatus) bool) (controller *proc.Broker) {
 	b.t.Helper()
 	cl := b.client("root", kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "1"), kgo.RequestRetries(0))
 	defer cl.Close()
 	testkit.Eventually(b.t, what, func() bool {
 		for _, seed := range cl.SeedBrokers() {
-			a, err := private.DescribeArchive.Call(within(b.t), seed, private.ArchiveRequest{})
+			a, err := kctlmsg.DescribeArchive.Call(within(b.t), seed, kctlmsg.ArchiveRequest{})
 			if err == nil && a.Backups != nil && ok(a) {
 				controller = b.Broker(int(a.Broker))
 			}
@@ -147,7 +147,7 @@ func (b bank) awaitArchiveStatus(what string, ok func(private.ArchiveStatus) boo
 }
 
 func (b bank) controller() *proc.Broker {
-	return b.awaitArchiveStatus("there is a controller", func(private.ArchiveStatus) bool { return true })
+	return b.awaitArchiveStatus("there is a controller", func(kctlmsg.ArchiveStatus) bool { return true })
 }
 
 func (b bank) other() *proc.Broker {
@@ -160,7 +160,7 @@ var bankTopics = []string{"debits", "credits", "copies-1", "copies-2"}
 const bankPartitions = 3
 
 func (b bank) setUp() {
-	b.awaitArchiveStatus("the store is claimed", func(a private.ArchiveStatus) bool { return a.HaltReason == "" })
+	b.awaitArchiveStatus("the store is claimed", func(a kctlmsg.ArchiveStatus) bool { return a.HaltReason == "" })
 	admin := kadm.NewClient(b.client("root"))
 	for topic, settings := range map[string]map[string]*string{
 		"debits":   {"remote.storage.enable": new("true"), "local.retention.ms": new("300")},
@@ -211,8 +211,8 @@ func (b bank) takeOverUnderKills() {
 	turns := make(chan struct{})
 	release := sync.OnceFunc(func() { close(turns) })
 	defer release()
-	b.s3.SetFaults(func(r objectstest.Request) (f objectstest.Fault) {
-		if r.Op == objects.Get && strings.HasSuffix(r.Name, ".piece") {
+	b.s3.SetFaults(func(r objstoretest.Request) (f objstoretest.Fault) {
+		if r.Op == objstore.Get && strings.HasSuffix(r.Name, ".piece") {
 			f.Hold = turns
 		}
 		return f
@@ -230,7 +230,7 @@ func (b bank) takeOverUnderKills() {
 	first := b.command(args...)
 	noError(b.t, first.Start())
 	// Planning the restore can read pieces too. A kill during that phase would leave nothing to resume.
-	b.awaitArchiveStatus("the restore has started", func(a private.ArchiveStatus) bool {
+	b.awaitArchiveStatus("the restore has started", func(a kctlmsg.ArchiveStatus) bool {
 		if a.Restore.Unfinished() {
 			return true
 		}

@@ -108,7 +108,7 @@ func followTail(t *testing.T, c *proc.Cluster) {
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
 	running.Go(func() {
-		for tick.Sleep(t.Context().Done(), 20*time.Millisecond) {
+		for timeutil.Sleep(t.Context().Done(), 20*time.Millisecond) {
 			round()
 		}
 	})

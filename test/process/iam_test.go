@@ -19,9 +19,9 @@ import (
 // mskSite is a source with MSK's login and a topic t, and a machine whose role it accepts.
 type mskSite struct {
 	t       *testing.T
-	iam     *hostedtest.IAM
-	service hostedtest.Service
-	proxy   *hostedtest.Proxy
+	iam     *managedkafka.IAM
+	service managedkafka.Service
+	proxy   *managedkafka.Proxy
 	file    string // MSK's usual client file, but for TLS
 	direct  string // the flag that reaches the broker behind the proxy
 	dir     string
@@ -31,9 +31,9 @@ func startMSK(t *testing.T) *mskSite {
 	testkit.SlowParallel(t)
 	source := proc.New(t, proc.Options{})
 	source.Start()
-	s := &mskSite{t: t, iam: hostedtest.StartIAM(t), service: hostedtest.MSKServerless, dir: t.TempDir()}
+	s := &mskSite{t: t, iam: managedkafka.StartIAM(t), service: managedkafka.MSKServerless, dir: t.TempDir()}
 	s.service.IAM, s.direct = s.iam, " -b "+source.Addr
-	s.proxy = hostedtest.Start(t, source.Addr, s.service)
+	s.proxy = managedkafka.Start(t, source.Addr, s.service)
 	s.file = certstest.File(t, "bootstrap.servers="+s.proxy.Addr+`
 security.protocol=SASL_PLAINTEXT
 sasl.mechanism=AWS_MSK_IAM
@@ -77,7 +77,7 @@ func (s *mskSite) preview(create string) string {
 func TestKctlAuthenticatesWithIAM(t *testing.T) {
 	s := startMSK(t)
 	login := " --bootstrap-server " + s.proxy.Addr + " --command-config " + s.file
-	id, secret := "AWS_ACCESS_KEY_ID="+hostedtest.AccessKey, "AWS_SECRET_ACCESS_KEY="+hostedtest.SecretKey
+	id, secret := "AWS_ACCESS_KEY_ID="+managedkafka.AccessKey, "AWS_SECRET_ACCESS_KEY="+managedkafka.SecretKey
 	if out := s.run(true, "kafka-topics --list"+login, id, secret); out != "t\n" || s.iam.IssuedKeys() > 0 {
 		t.Errorf("with a key, after %d keys of the role: %s", s.iam.IssuedKeys(), out)
 	}
@@ -105,7 +105,7 @@ func TestMirrorAuthenticatesWithTheBrokersIAMRole(t *testing.T) {
 	here := " -b " + target.Addr
 	create := "mirror create msk --mirror-config " + s.file + here
 
-	other, misleading := hostedtest.Start(t, target.Addr, s.service), s.service
+	other, misleading := managedkafka.Start(t, target.Addr, s.service), s.service
 	misleading.Edit = func(resp kmsg.Response) {
 		if r, ok := resp.(*kmsg.MetadataResponse); ok {
 			r.Brokers[0].Port = int32(netip.MustParseAddrPort(other.Addr).Port())
@@ -140,11 +140,11 @@ func TestMirrorAuthenticatesWithAnAccessKey(t *testing.T) {
 	create := "mirror create msk --mirror-config " + s.file + here
 	requireText(t, s.preview(create), "karst.mirror.aws.allowed.hosts")
 
-	create += " -c sasl.username=" + hostedtest.AccessKey + " -c sasl.password=@" + certstest.File(t, hostedtest.SecretKey)
+	create += " -c sasl.username=" + managedkafka.AccessKey + " -c sasl.password=@" + certstest.File(t, managedkafka.SecretKey)
 	s.run(true, create)
 	s.run(true, "consume t -s start -n 1"+here)
 	shown := s.run(true, "mirror status msk -o json"+here) + target.Log()
-	if strings.Contains(shown, hostedtest.SecretKey) || s.iam.IssuedKeys() > 0 {
+	if strings.Contains(shown, managedkafka.SecretKey) || s.iam.IssuedKeys() > 0 {
 		t.Errorf("after %d keys of the role: %s", s.iam.IssuedKeys(), shown)
 	}
 }

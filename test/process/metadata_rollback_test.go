@@ -22,7 +22,7 @@ func TestUnknownLeaderEpochStopsABrokerUntilItIsRecovered(t *testing.T) {
 			s.createOnBrokers("t", "1")
 			b := s.Broker(1)
 			b.Stop()
-			restore, older := copyDisk(t, filepath.Join(b.Data, "raft")), applied.Read(vfs.OS(), b.Data)
+			restore, older := copyDisk(t, filepath.Join(b.Data, "raft")), appliedindex.Read(vfs.OS(), b.Data)
 			// The forgotten recoveries have raised the epoch by more than the next one would.
 			for range 2 {
 				s.MustKctl("cluster", "recover", "--yes", "--data", b.Data)
@@ -33,7 +33,7 @@ func TestUnknownLeaderEpochStopsABrokerUntilItIsRecovered(t *testing.T) {
 			b.Stop()
 			restore()
 			if noted {
-				older.Run = applied.Read(vfs.OS(), b.Data).Run
+				older.Run = appliedindex.Read(vfs.OS(), b.Data).Run
 			}
 			noErrors(t, older.Store(vfs.OS(), b.Data), older.Store(vfs.OS(), filepath.Join(b.Data, "log")))
 			for range 2 {

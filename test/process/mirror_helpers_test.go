@@ -63,7 +63,7 @@ func (s testCluster) awaitAllUp() {
 	}
 	testkit.Eventually(s.t, "all brokers vote and all replicas are in sync", func() bool {
 		c, ok := s.view()
-		voters := slices.DeleteFunc(c.Brokers, func(b private.Broker) bool {
+		voters := slices.DeleteFunc(c.Brokers, func(b kctlmsg.Broker) bool {
 			return b.State != "alive" || b.Raft != "voter" && b.Raft != "leader"
 		})
 		return ok && len(voters) == len(s.Brokers) && c.Partitions.Leaderless+c.Partitions.UnderReplicated == 0
@@ -71,17 +71,17 @@ func (s testCluster) awaitAllUp() {
 }
 
 // view asks the controller about the cluster. It reports false if there is none at the moment.
-func (s testCluster) view() (private.Cluster, bool) {
+func (s testCluster) view() (kctlmsg.Cluster, bool) {
 	cl := s.client(kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "1"), kgo.RequestRetries(0))
 	defer cl.Close()
 	time.Sleep(20 * time.Millisecond) // spaces the polls
 	for _, b := range cl.SeedBrokers() {
-		c, err := private.DescribeCluster.Call(within(s.t), b, private.Empty{})
+		c, err := kctlmsg.DescribeCluster.Call(within(s.t), b, kctlmsg.Empty{})
 		if err == nil && c.RespondingBroker == c.Controller {
 			return c, true
 		}
 	}
-	return private.Cluster{}, false
+	return kctlmsg.Cluster{}, false
 }
 
 func (s testCluster) address() string { return strings.Join(s.Bootstrap(), ",") }

@@ -20,9 +20,9 @@ func awaitRegistry(t *testing.T, b *proc.Broker, status int, method, uri, body s
 	t.Helper()
 	cl := client(t, b.Addr, kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "1"))
 	defer cl.Close()
-	q := private.SchemaRequest{Method: method, URI: uri, Body: []byte(body)}
+	q := kctlmsg.SchemaRequest{Method: method, URI: uri, Body: []byte(body)}
 	for ctx := within(t); ; time.Sleep(20 * time.Millisecond) {
-		a, err := private.Schemas.Call(ctx, cl.SeedBrokers()[0], q)
+		a, err := kctlmsg.Schemas.Call(ctx, cl.SeedBrokers()[0], q)
 		if a.Status == status {
 			return string(a.Body)
 		} else if ctx.Err() != nil || a.Status != 0 && a.Status < 500 {
@@ -77,7 +77,7 @@ func adoptRegistryTopic(t *testing.T, released string, level int) {
 	requireText(t, awaitRegistry(t, first, 422, "POST", "/subjects/own/versions", body), "kctl schema adopt")
 	writeForeign()
 
-	awaitRegistry(t, first, http.StatusOK, "POST", private.RegistryTopicPath, "")
+	awaitRegistry(t, first, http.StatusOK, "POST", kctlmsg.RegistryTopicPath, "")
 	last++
 	requireText(t, awaitRegistry(t, s.Broker(2), http.StatusOK, "POST", "/subjects/own/versions", body),
 		fmt.Sprintf(`"id":%d,`, last))
@@ -91,7 +91,7 @@ func adoptRegistryTopic(t *testing.T, released string, level int) {
 		requireJSONWaitsForTheSetting(s, proxy, last)
 	}
 
-	awaitRegistry(t, s.Broker(3), http.StatusOK, "DELETE", private.RegistryTopicPath, "")
+	awaitRegistry(t, s.Broker(3), http.StatusOK, "DELETE", kctlmsg.RegistryTopicPath, "")
 	writeForeign()
 	records := read(t, first.Addr, "_schemas")
 	if n := len(records); n != int(last) || !strings.Contains(string(records[n-2].Key), `"subject":"own"`) {

@@ -45,7 +45,7 @@ func (s *site) httpClients(scheme string, hosts ...string) (served, stop func())
 			ok := new(atomic.Bool)
 			succeeded[req.URL.String()] = ok
 			running.Go(func() {
-				for ; ctx.Err() == nil; tick.Sleep(ctx.Done(), 300*time.Millisecond) {
+				for ; ctx.Err() == nil; timeutil.Sleep(ctx.Done(), 300*time.Millisecond) {
 					if err := callOnce(client, req.Clone(ctx), call.body, ok); err != nil {
 						s.t.Error(err)
 						return

@@ -1,4 +1,4 @@
-package refusals
+package clienterrors
 
 import (
 	"net/http"

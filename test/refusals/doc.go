@@ -1,3 +1,3 @@
-// Package refusals tests that the errors which clients get reach the people who run the broker. The
+// Package clienterrors tests that the errors which clients get reach the people who run the broker. The
 // broker runs in the test's process, so that a minute can pass on its clock at once.
-package refusals
+package clienterrors

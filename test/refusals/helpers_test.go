@@ -1,4 +1,4 @@
-package refusals
+package clienterrors
 
 import (
 	"io"
@@ -23,15 +23,15 @@ func TestMain(m *testing.M) { os.Exit(proc.Main(m)) }
 const victim = "victim" // a client id
 
 type testCluster struct {
-	rig.Cluster
+	testcluster.Cluster
 	addr, http string
 	authFlags  []string // flags of kctl
 }
 
 func start(t *testing.T, wrap func(protocol.API) protocol.API, sets ...string) *testCluster {
 	t.Helper()
-	c := rig.Start(t, 1, rig.Loopback, rig.Lightweight, rig.WrapAPI(wrap),
-		rig.Set("karst.http.addr=127.0.0.1:0", "karst.findings.interval.ms=100"), rig.Set(sets...))
+	c := testcluster.Start(t, 1, testcluster.Loopback, testcluster.Lightweight, testcluster.WrapAPI(wrap),
+		testcluster.Set("karst.http.addr=127.0.0.1:0", "karst.findings.interval.ms=100"), testcluster.Set(sets...))
 	return &testCluster{Cluster: c, addr: c.Brokers[0].Addr, http: c.Brokers[0].Node().HTTPAddr().String()}
 }
 

@@ -32,10 +32,12 @@ const (
 )
 
 // commonSettings are five of the defaults that brokers compare with each other.
-var commonSettings = rig.Set("default.replication.factor=3", "min.insync.replicas=2", "log.retention.hours=168",
+var commonSettings = testcluster.Set("default.replication.factor=3", "min.insync.replicas=2", "log.retention.hours=168",
 	"auto.create.topics.enable=false", "num.partitions=6")
 
-func inRack(b *rig.Broker) { b.Settings = append(b.Settings, fmt.Sprint("broker.rack=", b.ID%racks)) }
+func inRack(b *testcluster.Broker) {
+	b.Settings = append(b.Settings, fmt.Sprint("broker.rack=", b.ID%racks))
+}
 
 func TestPerBrokerCostByClusterSize(t *testing.T) {
 	for size := range strings.SplitSeq(*sizes, ",") {
@@ -43,12 +45,12 @@ func TestPerBrokerCostByClusterSize(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Run(size, func(t *testing.T) { rig.RunInBubble(t, func(t *testing.T) { measureCluster(t, n) }) })
+		t.Run(size, func(t *testing.T) { testcluster.RunInBubble(t, func(t *testing.T) { measureCluster(t, n) }) })
 	}
 }
 
 func measureCluster(t *testing.T, n int) {
-	c := cluster{rig.Start(t, n, commonSettings, inRack)}
+	c := cluster{testcluster.Start(t, n, commonSettings, inRack)}
 	t.Cleanup(func() { c.Kill(c.running()...) }) // much faster than a clean shutdown of each broker
 	if traffic := c.measure("idle, no partitions", func() {}); traffic > maxIdleTraffic {
 		t.Errorf("the idle traffic exceeds %.0f MB/s", maxIdleTraffic/1e6)
@@ -68,17 +70,17 @@ func measureCluster(t *testing.T, n int) {
 			time.Sleep(settleTime)
 		}
 	})
-	rack := slices.DeleteFunc(slices.Clone(c.Brokers), func(b *rig.Broker) bool { return b.ID%racks != 0 })
+	rack := slices.DeleteFunc(slices.Clone(c.Brokers), func(b *testcluster.Broker) bool { return b.ID%racks != 0 })
 	c.measure("rack failure", func() { c.failAndRecover(rack...) })
 }
 
-type cluster struct{ rig.Cluster }
+type cluster struct{ testcluster.Cluster }
 
-func (c *cluster) running() []*rig.Broker {
-	return slices.DeleteFunc(slices.Clone(c.Brokers), func(b *rig.Broker) bool { return !b.Running() })
+func (c *cluster) running() []*testcluster.Broker {
+	return slices.DeleteFunc(slices.Clone(c.Brokers), func(b *testcluster.Broker) bool { return !b.Running() })
 }
 
-func (c *cluster) failAndRecover(brokers ...*rig.Broker) {
+func (c *cluster) failAndRecover(brokers ...*testcluster.Broker) {
 	c.Kill(brokers...)
 	time.Sleep(settleTime)
 	c.StartBrokers(brokers...)

@@ -20,38 +20,38 @@ import (
 
 // testCluster is a cluster with a client of one user. Its methods fail the test on any error.
 type testCluster struct {
-	rig.Cluster
+	testcluster.Cluster
 	via int // the index in Brokers of the broker that gets the registry's calls
 }
 
 // startCluster starts n brokers, and waits until each serves the registry. The caller's options come
 // last, and win.
-func startCluster(t *testing.T, n int, opts ...rig.Option) *testCluster {
+func startCluster(t *testing.T, n int, opts ...testcluster.Option) *testCluster {
 	t.Helper()
 	return start(t, n, nil, opts...)
 }
 
 // startSecuredCluster is startCluster with an authorizer and PLAIN. A password is the user's name. The
 // site's client is that of the super user root; see as.
-func startSecuredCluster(t *testing.T, n int, users []string, opts ...rig.Option) *testCluster {
+func startSecuredCluster(t *testing.T, n int, users []string, opts ...testcluster.Option) *testCluster {
 	t.Helper()
 	jaas := `org.apache.kafka.common.security.plain.PlainLoginModule required user_root="root"`
 	for _, name := range users {
 		jaas += fmt.Sprintf(" user_%s=%q", name, name)
 	}
-	return start(t, n, authOptions("root"), rig.Set(
+	return start(t, n, authOptions("root"), testcluster.Set(
 		"listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT", "sasl.enabled.mechanisms=PLAIN",
 		"listener.name.plaintext.plain.sasl.jaas.config="+jaas+";", "authorizer.class.name=karst", "super.users=User:root",
-	), rig.Combine(opts...))
+	), testcluster.Combine(opts...))
 }
 
 func authOptions(user string) []kgo.Opt {
 	return []kgo.Opt{kgo.SASL(plain.Auth{User: user, Pass: user}.AsMechanism())}
 }
 
-func start(t *testing.T, n int, auth []kgo.Opt, opts ...rig.Option) *testCluster {
+func start(t *testing.T, n int, auth []kgo.Opt, opts ...testcluster.Option) *testCluster {
 	t.Helper()
-	s := &testCluster{Cluster: rig.Start(t, n, rig.Loopback, rig.Lightweight, rig.Set("karst.console=false"), rig.Combine(opts...))}
+	s := &testCluster{Cluster: testcluster.Start(t, n, testcluster.Loopback, testcluster.Lightweight, testcluster.Set("karst.console=false"), testcluster.Combine(opts...))}
 	if auth != nil {
 		s.AuthOptions = auth
 		s.Connect()
@@ -104,9 +104,9 @@ func (s *testCluster) grant(user, topic string, ops ...kadm.ACLOperation) {
 // call sends one call of the registry's API as kctl does. It waits out a closed connection.
 func (s *testCluster) call(method, uri, body string) (status int, reply string) {
 	s.T.Helper()
-	q, ctx := private.SchemaRequest{Method: method, URI: uri, Body: []byte(body)}, s.Ctx()
+	q, ctx := kctlmsg.SchemaRequest{Method: method, URI: uri, Body: []byte(body)}, s.Ctx()
 	s.Eventually(func() error {
-		a, err := private.Schemas.Call(ctx, s.Client.SeedBrokers()[s.via], q)
+		a, err := kctlmsg.Schemas.Call(ctx, s.Client.SeedBrokers()[s.via], q)
 		status, reply = a.Status, string(a.Body)
 		return err
 	})

@@ -217,7 +217,7 @@ func TestHTTPPortsRejectCrossOriginPagesAndProxies(t *testing.T) {
 	main.expect("GET /registry", "", 200, "{}")
 	main.expect("GET /v3/clusters", "", 404)
 
-	forwarded := startCluster(t, 1, rig.Set("karst.http.addr=127.0.0.1:0", "karst.console=false"))
+	forwarded := startCluster(t, 1, testcluster.Set("karst.http.addr=127.0.0.1:0", "karst.console=false"))
 	main.base = "http://" + forwarded.Brokers[0].Node().HTTPAddr().String()
 	main.expect("GET /registry/subjects", "", 403, "karst.registry.addr")
 }
@@ -226,7 +226,7 @@ func TestHTTPPortsAuthenticateByCertificate(t *testing.T) {
 	testkit.SlowParallel(t)
 	ca := certstest.NewCA("ca")
 	server, user := ca.Issue("broker"), ca.Issue("ann")
-	s := startSecuredCluster(t, 1, nil, rig.Set("karst.http.addr=127.0.0.1:0",
+	s := startSecuredCluster(t, 1, nil, testcluster.Set("karst.http.addr=127.0.0.1:0",
 		"karst.rest.addr=https://127.0.0.1:0", "karst.registry.addr=https://127.0.0.1:0",
 		"listener.name.http.ssl.keystore.location="+certstest.File(t, server.KeyPEM+server.CertPEM),
 		"listener.name.http.ssl.truststore.location="+certstest.File(t, ca.CertPEM),

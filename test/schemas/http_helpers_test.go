@@ -22,8 +22,8 @@ import (
 const ndjson = "application/x-ndjson"
 
 // withREST opens the port of the HTTP API, and sets "name=value".
-func withREST(pairs ...string) rig.Option {
-	return rig.Set(append(pairs, "karst.rest.addr=127.0.0.1:0")...)
+func withREST(pairs ...string) testcluster.Option {
+	return testcluster.Set(append(pairs, "karst.rest.addr=127.0.0.1:0")...)
 }
 
 // httpClient is an HTTP client of one broker. It holds every answer of /v1 against the OpenAPI file.
@@ -37,7 +37,7 @@ type httpClient struct {
 func (s *testCluster) httpClient() httpClient {
 	addr, _ := s.Brokers[s.via].Node().APIAddrs()
 	// A client that sends a refused body without waiting may get a reset instead of the answer.
-	transport := &http.Transport{ExpectContinueTimeout: rig.Timeout}
+	transport := &http.Transport{ExpectContinueTimeout: testcluster.Timeout}
 	c := httpClient{testCluster: s, base: "http://" + addr.String(), agent: &http.Client{Transport: transport}}
 	s.T.Cleanup(c.agent.CloseIdleConnections)
 	return c

@@ -56,7 +56,7 @@ func TestReleasingTheRegistryBySettingNeedsAlterOnTheCluster(t *testing.T) {
 
 func TestFullRegistryReservesSpaceForOtherUsers(t *testing.T) {
 	t.Parallel()
-	root := startSecuredCluster(t, 1, []string{"app"}, rig.Set("karst.memory.limit=128MiB"))
+	root := startSecuredCluster(t, 1, []string{"app"}, testcluster.Set("karst.memory.limit=128MiB"))
 	root.grant("app", "t", kadm.OpWrite)
 	app := root.as("app")
 	large := fmt.Sprintf(`{"schema":"\"int\"","metadata":{"properties":{"a":%q}}}`, strings.Repeat("x", 1000<<10))

@@ -53,7 +53,7 @@ func (s *testCluster) checkIDs(texts map[int32]string, highest int32) {
 }
 
 // callUntilAccepted repeats a private request of a site with one broker until it is not refused.
-func callUntilAccepted[Q any, A interface{ AsFailure() private.Failure }](s *testCluster, m private.Method[Q, A], q Q) (a A) {
+func callUntilAccepted[Q any, A interface{ AsFailure() kctlmsg.Failure }](s *testCluster, m kctlmsg.Method[Q, A], q Q) (a A) {
 	s.T.Helper()
 	s.Eventually(func() (err error) {
 		a, err = m.Call(s.Ctx(), s.Client.SeedBrokers()[0], q)
@@ -65,7 +65,7 @@ func callUntilAccepted[Q any, A interface{ AsFailure() private.Failure }](s *tes
 // mirror returns once the copy of the registry gives the source's answers.
 func (s *testCluster) mirror(old *testCluster) {
 	s.T.Helper()
-	callUntilAccepted(s, private.CreateMirror, private.CreateMirrorRequest{
+	callUntilAccepted(s, kctlmsg.CreateMirror, kctlmsg.CreateMirrorRequest{
 		Name: "old", Settings: map[string]string{"bootstrap.servers": old.Addresses()[0]},
 	})
 	s.Eventually(func() error {
@@ -79,12 +79,12 @@ func (s *testCluster) mirror(old *testCluster) {
 func (s *testCluster) failBackAsStandby(successor *testCluster, lost int32) {
 	s.T.Helper()
 	s.ok("GET", byID(lost), "")
-	callUntilAccepted(s, private.CreateMirror, private.CreateMirrorRequest{
+	callUntilAccepted(s, kctlmsg.CreateMirror, kctlmsg.CreateMirrorRequest{
 		Name: "new", Settings: map[string]string{"bootstrap.servers": successor.Addresses()[0]},
 	})
 	s.Eventually(func() error { // it has an effect once the partition has failed
-		q := private.ChangeMirrorRequest{Name: "new", Action: private.MirrorRecover}
-		a, err := private.ChangeMirror.Call(s.Ctx(), s.Client.SeedBrokers()[0], q)
+		q := kctlmsg.ChangeMirrorRequest{Name: "new", Action: kctlmsg.MirrorRecover}
+		a, err := kctlmsg.ChangeMirror.Call(s.Ctx(), s.Client.SeedBrokers()[0], q)
 		subjects := s.ok("GET", "/subjects", "")
 		return testkit.ErrorUnless(strings.Contains(subjects, "again"), "recover says %v %v", a.Err(), err)
 	})
@@ -98,27 +98,27 @@ func (s *testCluster) failBackAsStandby(successor *testCluster, lost int32) {
 func (s *testCluster) adopt() {
 	s.T.Helper()
 	s.Eventually(func() error {
-		status, reply := s.call("POST", private.RegistryTopicPath, "")
+		status, reply := s.call("POST", kctlmsg.RegistryTopicPath, "")
 		return testkit.ErrorUnless(status == 200, "adopt: %s", reply)
 	})
 }
 
 func TestSchemaIDsSurviveTheEndOfAMirror(t *testing.T) {
 	testkit.SlowParallel(t)
-	for _, action := range []private.MirrorAction{private.MirrorCutover, private.MirrorFailover} {
+	for _, action := range []kctlmsg.MirrorAction{kctlmsg.MirrorCutover, kctlmsg.MirrorFailover} {
 		t.Run(string(action), func(t *testing.T) {
 			t.Parallel()
-			old, here := startCluster(t, 1), startCluster(t, 1, rig.Set("mirror.metadata.refresh.interval.ms=200"))
+			old, here := startCluster(t, 1), startCluster(t, 1, testcluster.Set("mirror.metadata.refresh.interval.ms=200"))
 			texts, highest := old.registerHistory()
 			old.CreateTopic("t", 1, "confluent.value.schema.validation=true")
 			here.mirror(old)
 			here.ownSettings("t") // waits until it is copied too
 			body := registration("", avroRecord("late"))
 			here.wantError("POST", "/subjects/late/versions", body, state.CodeNotPermitted, "kctl schema adopt")
-			here.wantError("POST", private.RegistryTopicPath, "", state.CodeNotPermitted, "while mirror")
+			here.wantError("POST", kctlmsg.RegistryTopicPath, "", state.CodeNotPermitted, "while mirror")
 
-			freeze := action == private.MirrorCutover
-			callUntilAccepted(here, private.ChangeMirror, private.ChangeMirrorRequest{Name: "old", Action: action, Freeze: freeze})
+			freeze := action == kctlmsg.MirrorCutover
+			callUntilAccepted(here, kctlmsg.ChangeMirror, kctlmsg.ChangeMirrorRequest{Name: "old", Action: action, Freeze: freeze})
 			here.adopt()
 			if freeze {
 				old.wantError("POST", "/subjects/late/versions", body, state.CodeNotPermitted, "mirror cutover")
@@ -139,11 +139,11 @@ func TestSchemaIDsSurviveTheEndOfAMirror(t *testing.T) {
 // The source's registry is an idempotent producer, so the end of the copy leaves a marker.
 func TestFailoverSkipsIDsThatAnotherRegistryMayHaveAssigned(t *testing.T) {
 	testkit.SlowParallel(t)
-	old, here := startCluster(t, 1), startCluster(t, 1, rig.Set("mirror.metadata.refresh.interval.ms=200"))
+	old, here := startCluster(t, 1), startCluster(t, 1, testcluster.Set("mirror.metadata.refresh.interval.ms=200"))
 	old.CreateTopic(schemasTopic, 1, "cleanup.policy=compact")
 	old.Must(old.writeForeign("a", 1, avroRecord("a")))
 	here.mirror(old)
-	callUntilAccepted(here, private.ChangeMirror, private.ChangeMirrorRequest{Name: "old", Action: private.MirrorFailover})
+	callUntilAccepted(here, kctlmsg.ChangeMirror, kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorFailover})
 	here.adopt()
 	if id := here.register("b", "", avroRecord("b")); id != 10_002 {
 		t.Errorf("the id after 1 is %d", id)
@@ -151,7 +151,7 @@ func TestFailoverSkipsIDsThatAnotherRegistryMayHaveAssigned(t *testing.T) {
 }
 
 func startWithStore(t *testing.T, dir string, pairs ...string) *testCluster {
-	return startCluster(t, 1, rig.Set(append(pairs, "karst.store=file://"+dir, "karst.backup.interval.ms=0",
+	return startCluster(t, 1, testcluster.Set(append(pairs, "karst.store=file://"+dir, "karst.backup.interval.ms=0",
 		"karst.store.upload.interval.ms=50", "remote.log.manager.task.interval.ms=20")...))
 }
 
@@ -160,7 +160,7 @@ func (s *testCluster) backUp() {
 	s.T.Helper()
 	ticket := rand.Text()
 	s.Eventually(func() error {
-		p := callUntilAccepted(s, private.CreateBackup, private.CreateBackupRequest{Ticket: ticket}).Backup
+		p := callUntilAccepted(s, kctlmsg.CreateBackup, kctlmsg.CreateBackupRequest{Ticket: ticket}).Backup
 		if p != nil && p.Partial {
 			ticket = rand.Text()
 		}
@@ -169,13 +169,13 @@ func (s *testCluster) backUp() {
 }
 
 // restore returns the notes of a restore that is done.
-func (s *testCluster) restore(q private.RestoreRequest) string {
+func (s *testCluster) restore(q kctlmsg.RestoreRequest) string {
 	s.T.Helper()
 	q.ID = rand.Text()
-	plan := callUntilAccepted(s, private.StartRestore, q)
+	plan := callUntilAccepted(s, kctlmsg.StartRestore, q)
 	s.Eventually(func() error {
-		a, err := private.DescribeArchive.Call(s.Ctx(), s.Client.SeedBrokers()[0], private.ArchiveRequest{})
-		done := err == nil && a.Restore != nil && a.Restore.ID == plan.ID && a.Restore.State == private.RestoreDone
+		a, err := kctlmsg.DescribeArchive.Call(s.Ctx(), s.Client.SeedBrokers()[0], kctlmsg.ArchiveRequest{})
+		done := err == nil && a.Restore != nil && a.Restore.ID == plan.ID && a.Restore.State == kctlmsg.RestoreDone
 		return testkit.ErrorUnless(done, "the restore is %+v (%v)", a.Restore, err)
 	})
 	return fmt.Sprint(plan.Notes)
@@ -210,14 +210,14 @@ func TestSchemaIDsSurviveARestore(t *testing.T) {
 	backup.Wait()
 	write() // after the point
 
-	old.restore(private.RestoreRequest{Topic: schemasTopic, As: "old-schemas"})
+	old.restore(kctlmsg.RestoreRequest{Topic: schemasTopic, As: "old-schemas"})
 	if own := old.ownSettings("old-schemas"); own["karst.registry.owner"] != "" {
 		t.Errorf("a copy under another name has %v", own)
 	}
 	old.Brokers[0].Stop()
 
 	here := startWithStore(t, store)
-	here.restore(private.RestoreRequest{TakeOver: true, OwnerIsGone: true})
+	here.restore(kctlmsg.RestoreRequest{TakeOver: true, OwnerIsGone: true})
 	here.wantProduce(here.Client, &kgo.Record{Topic: "busy", Key: []byte("end")}, nil)
 	c := here.NewClient(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"busy": {0: kgo.NewOffset().AtStart()}}))
 	var records []*kgo.Record
@@ -241,7 +241,7 @@ func TestRestoresOfOneBackupAssignDistinctSchemaIDs(t *testing.T) {
 	s.registerHistory()
 	s.backUp()
 	highest := s.register("late", "", avroRecord("late"))
-	for i, q := range []private.RestoreRequest{{}, {}, {Topic: schemasTopic}} {
+	for i, q := range []kctlmsg.RestoreRequest{{}, {}, {Topic: schemasTopic}} {
 		s.Brokers[0].Stop()
 		s = startWithStore(t, store)
 		s.restore(q)
@@ -265,11 +265,11 @@ func TestRestoreReportsRecordsWithoutTheirSchemas(t *testing.T) {
 	old.Brokers[0].Stop()
 
 	here := startWithStore(t, store)
-	plan := callUntilAccepted(here, private.StartRestore, private.RestoreRequest{ID: "one", Topic: "t", DryRun: true})
+	plan := callUntilAccepted(here, kctlmsg.StartRestore, kctlmsg.RestoreRequest{ID: "one", Topic: "t", DryRun: true})
 	if notes := fmt.Sprint(plan.Notes); !strings.Contains(notes, "original cluster's schema registry") {
 		t.Errorf("the restore of one topic says %s", notes)
 	}
-	if notes := here.restore(private.RestoreRequest{}); !strings.Contains(notes, "schemas are not in the backup") {
+	if notes := here.restore(kctlmsg.RestoreRequest{}); !strings.Contains(notes, "schemas are not in the backup") {
 		t.Errorf("the restore says %s", notes)
 	}
 	here.wantError("POST", "/subjects/new/versions", registration("", avroRecord("new")), state.CodeNotPermitted, "adopt")

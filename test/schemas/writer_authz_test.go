@@ -20,7 +20,7 @@ import (
 func TestTheBrokersACLsAndAuditLogCoverTheRegistry(t *testing.T) {
 	t.Parallel()
 	log := filepath.Join(t.TempDir(), "audit.log")
-	root := startSecuredCluster(t, 1, []string{"app"}, rig.Set("karst.audit.log="+log))
+	root := startSecuredCluster(t, 1, []string{"app"}, testcluster.Set("karst.audit.log="+log))
 	app := root.as("app")
 	body := registration("", avroRecord("own"))
 
@@ -32,9 +32,9 @@ func TestTheBrokersACLsAndAuditLogCoverTheRegistry(t *testing.T) {
 	app.wantError("GET", byID(1), "", state.CodeDenied, "Read on the topic _schemas")
 	app.wantError("GET", "/subjects", "", state.CodeDenied, "Read on the topic _schemas")
 	for method, right := range map[string]string{"GET": "Describe", "POST": "Alter", "DELETE": "Alter"} {
-		app.wantError(method, private.RegistryTopicPath, "", state.CodeDenied, right+" on the cluster")
+		app.wantError(method, kctlmsg.RegistryTopicPath, "", state.CodeDenied, right+" on the cluster")
 	}
-	root.ok("POST", private.RegistryTopicPath, "")
+	root.ok("POST", kctlmsg.RegistryTopicPath, "")
 
 	app.ok("GET", byID(1), "")
 	app.wantError("GET", byID(2), "", state.CodeDenied, "")

@@ -82,7 +82,7 @@ func TestEveryBrokerShowsEveryAcknowledgedWrite(t *testing.T) {
 	s.wantError("GET", byID(1), "", state.CodeNoSchema, "not found")
 	s.wantError("POST", "/subjects/s/versions", registration("", "{"), state.CodeInvalidSchema, "")
 	s.wantError("DELETE", "/subjects/s", "", state.CodeNoSubject, "")
-	if reply := s.ok("GET", private.RegistryTopicPath, ""); !strings.Contains(reply, `"exists":false`) {
+	if reply := s.ok("GET", kctlmsg.RegistryTopicPath, ""); !strings.Contains(reply, `"exists":false`) {
 		t.Fatalf("reads and refusals have created the topic: %s", reply)
 	}
 
@@ -157,9 +157,9 @@ func TestLeaderlessRegistryServesKnownIDsAndNeverReturnsNotFound(t *testing.T) {
 		calls.Go(func() {
 			own := s.NewClient() // a connection serves one call at a time
 			defer own.Close()
-			var a private.SchemaResponse
+			var a kctlmsg.SchemaResponse
 			s.Eventually(func() (err error) {
-				a, err = private.Schemas.Call(s.Ctx(), own.SeedBrokers()[s.via], private.SchemaRequest{Method: "GET", URI: uri})
+				a, err = kctlmsg.Schemas.Call(s.Ctx(), own.SeedBrokers()[s.via], kctlmsg.SchemaRequest{Method: "GET", URI: uri})
 				return err
 			})
 			if !strings.Contains(string(a.Body), "50003") {
@@ -175,7 +175,7 @@ func TestLeaderlessRegistryServesKnownIDsAndNeverReturnsNotFound(t *testing.T) {
 
 func TestClientsCannotCorruptTheRegistryTopic(t *testing.T) {
 	t.Parallel()
-	s := startCluster(t, 1, rig.Set("karst.registry.topic=ids"))
+	s := startCluster(t, 1, testcluster.Set("karst.registry.topic=ids"))
 	id := s.register("s", "", avroRecord("a"))
 	want := func(what string, err, code error) {
 		t.Helper()
@@ -210,7 +210,7 @@ func TestClientsCannotCorruptTheRegistryTopic(t *testing.T) {
 	want("a new topic with the mark", err, kerr.InvalidConfig)
 
 	// A released topic can go, and its copy goes with it.
-	s.ok("DELETE", private.RegistryTopicPath, "")
+	s.ok("DELETE", kctlmsg.RegistryTopicPath, "")
 	_, err = s.Admin.DeleteTopic(s.Ctx(), "ids")
 	s.Must(err)
 	s.awaitGone(id)
@@ -228,7 +228,7 @@ func (s *testCluster) writeForeign(subject string, id int32, text string) error 
 func (s *testCluster) joinAsRegistry() (leave func()) {
 	c := s.NewClient(kgo.ConsumerGroup("schema-registry"), kgo.GroupProtocol("sr"), kgo.ConsumeTopics(schemasTopic),
 		kgo.DisableAutoCommit())
-	ctx, cancel := context.WithTimeout(context.Background(), rig.Timeout)
+	ctx, cancel := context.WithTimeout(context.Background(), testcluster.Timeout)
 	defer cancel()
 	s.Must(c.PollFetches(ctx).Err())
 	return c.Close
@@ -237,7 +237,7 @@ func (s *testCluster) joinAsRegistry() (leave func()) {
 func TestTopicOfAnotherRegistryIsReadOnlyUntilAdopted(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 3)
-	s.wantError("POST", private.RegistryTopicPath, "", state.CodeNoRoute, "Topic _schemas does not exist")
+	s.wantError("POST", kctlmsg.RegistryTopicPath, "", state.CodeNoRoute, "Topic _schemas does not exist")
 	s.CreateTopic(schemasTopic, 1, "cleanup.policy=delete")
 	s.Must(s.writeForeign("a-value", 7, avroRecord("a")))
 	s.Must(s.Client.ProduceSync(s.Ctx(), &kgo.Record{Topic: schemasTopic, Key: []byte("junk")}).FirstErr())
@@ -256,22 +256,22 @@ func TestTopicOfAnotherRegistryIsReadOnlyUntilAdopted(t *testing.T) {
 	}
 	writeIsRejected()
 
-	s.wantError("POST", private.RegistryTopicPath, "", state.CodeNotPermitted, "cleanup.policy=compact")
+	s.wantError("POST", kctlmsg.RegistryTopicPath, "", state.CodeNotPermitted, "cleanup.policy=compact")
 	s.AlterConfigs(schemasTopic, "cleanup.policy=compact")
 	leave := s.joinAsRegistry()
 	for place := range s.Brokers {
-		s.at(place).wantError("POST", private.RegistryTopicPath, "", state.CodeNotPermitted, "group schema-registry")
+		s.at(place).wantError("POST", kctlmsg.RegistryTopicPath, "", state.CodeNotPermitted, "group schema-registry")
 	}
 	leave()
-	s.wantError("POST", private.RegistryTopicPath+"?dry_run=true", "", state.CodeBadRequest, "dryRun")
+	s.wantError("POST", kctlmsg.RegistryTopicPath+"?dry_run=true", "", state.CodeBadRequest, "dryRun")
 	s.Eventually(func() error { // the member has left
-		_, reply := s.call("POST", private.RegistryTopicPath+"?dryRun=true", "")
+		_, reply := s.call("POST", kctlmsg.RegistryTopicPath+"?dryRun=true", "")
 		return testkit.ErrorUnless(strings.Contains(reply, `"owned":true,"changed":true`), "the dry run says %s", reply)
 	})
 	texts[8] = avroRecord("b")
 	s.Must(s.writeForeign("b-value", 8, texts[8]))
 
-	s.ok("POST", private.RegistryTopicPath, "")
+	s.ok("POST", kctlmsg.RegistryTopicPath, "")
 	if err := s.writeForeign("late", 9, avroRecord("late")); !errors.Is(err, kerr.PolicyViolation) {
 		t.Errorf("a write after the adoption: %v", err)
 	}
@@ -279,7 +279,7 @@ func TestTopicOfAnotherRegistryIsReadOnlyUntilAdopted(t *testing.T) {
 		t.Errorf("the next id is %d", id)
 	}
 	texts[9], texts[10] = avroRecord("c"), avroRecord("d")
-	s.at(2).ok("DELETE", private.RegistryTopicPath, "")
+	s.at(2).ok("DELETE", kctlmsg.RegistryTopicPath, "")
 	writeIsRejected()
 	s.Connect()
 	s.Must(s.writeForeign("d-value", 10, texts[10]))
@@ -323,12 +323,12 @@ func (s *testCluster) tombstones(last string) (n int) {
 // A broker that has missed a tombstone of `_schemas` reads it anew.
 func TestCompactionChangesNoResponse(t *testing.T) {
 	testkit.SlowParallel(t)
-	compactHistory(startCluster(t, 3, rig.Set("log.cleaner.backoff.ms=20")), 1, func() {})
+	compactHistory(startCluster(t, 3, testcluster.Set("log.cleaner.backoff.ms=20")), 1, func() {})
 }
 
 func TestCompactionAndRestartChangeNoResponse(t *testing.T) {
 	t.Parallel()
-	s := startCluster(t, 1, rig.Set("log.cleaner.backoff.ms=20"), rig.OnDisk(t.TempDir()))
+	s := startCluster(t, 1, testcluster.Set("log.cleaner.backoff.ms=20"), testcluster.OnDisk(t.TempDir()))
 	compactHistory(s, 2, s.Brokers[0].Restart)
 }
 
@@ -388,7 +388,7 @@ func compactHistory(s *testCluster, seed uint64, afterwards func()) {
 
 func TestFullRegistryRejectsNewSchemasUntilSomeAreDeleted(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startCluster(t, 1, rig.Set("karst.memory.limit=128MiB"))
+	s := startCluster(t, 1, testcluster.Set("karst.memory.limit=128MiB"))
 	large := func(size int) string { return `{"type":"string","doc":"` + strings.Repeat("x", size) + `"}` }
 	s.CreateTopic(schemasTopic, 1, "cleanup.policy=compact")
 	for i := range 6 { // nearly all that fits; to register them would take several times as long

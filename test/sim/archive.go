@@ -65,12 +65,12 @@ func (r archiver) applyPointer() {
 	}
 }
 
-func (r archiver) archived() partition.ArchivedRange {
+func (r archiver) archived() replication.ArchivedRange {
 	p := r.pointer
 	if !p.Exists() {
-		return partition.ArchivedRange{}
+		return replication.ArchivedRange{}
 	}
-	return partition.ArchivedRange{Start: p.Start, End: p.End, LastEpoch: p.LastEpoch, Tiered: r.log.Config().Archive.Tiered}
+	return replication.ArchivedRange{Start: p.Start, End: p.End, LastEpoch: p.LastEpoch, Tiered: r.log.Config().Archive.Tiered}
 }
 
 // applyLocalRetention applies local retention. Only committed records may go, and only if the archive has them.
@@ -166,13 +166,13 @@ func (r archiver) repair() {
 
 func (r archiver) repairWith(c *archive.Catalog, batches []byte) (err error) {
 	epoch, compacted := int32(r.view.LeaderEpoch), r.log.Config().Compact
-	a := r.archived().RepairAction(partition.RepairInput{
+	a := r.archived().RepairAction(replication.RepairInput{
 		Log: r.state(), EndOf: r.endOf, Epochs: epochEnds(c.Epochs, c.End), Compacted: compacted,
 	})
 	switch a.Kind {
-	case partition.RestartAtArchive:
+	case replication.RestartAtArchive:
 		return r.restartAfter(c, a.LogStart)
-	case partition.Truncate:
+	case replication.Truncate:
 		err = r.log.TruncateTo(epoch, a.To)
 	default:
 		if err = r.log.TruncateFully(epoch, a.To); err == nil && compacted {
@@ -196,10 +196,10 @@ func (r archiver) repairWith(c *archive.Catalog, batches []byte) (err error) {
 }
 
 // epochEnds turns the starts of epochs into their ends, in a log that ends at end.
-func epochEnds(starts []files.EpochStart, end int64) []partition.EpochEnd {
-	ends := make([]partition.EpochEnd, len(starts))
+func epochEnds(starts []files.EpochStart, end int64) []replication.EpochEnd {
+	ends := make([]replication.EpochEnd, len(starts))
 	for i, e := range starts {
-		ends[i] = (partition.EpochEnd{Epoch: metadata.LeaderEpoch(e.Epoch), End: end})
+		ends[i] = (replication.EpochEnd{Epoch: metadata.LeaderEpoch(e.Epoch), End: end})
 		if i > 0 {
 			ends[i-1].End = e.Start
 		}

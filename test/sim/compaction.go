@@ -71,12 +71,12 @@ func (r *replica) keepFrom() int64 {
 // rebuild carries out Follower.CheckRebuild. The old log is dropped at once, so no check can rely on it.
 func (r *replica) rebuild() {
 	f := r.follower
-	if a := f.CheckRebuild(r.state(), r.n.mono()); a.Kind == partition.Rebuild {
+	if a := f.CheckRebuild(r.state(), r.n.mono()); a.Kind == replication.Rebuild {
 		r.rebuildLog()
 	} else if a.Resign {
 		r.resign()
 	}
-	if f.Phase() == partition.AwaitingRebuild {
+	if f.Phase() == replication.AwaitingRebuild {
 		r.n.schedule(time.Second, func() {
 			if r.follower == f {
 				r.rebuild()
@@ -89,10 +89,10 @@ func (r *replica) rebuildLog() {
 	n := r.n
 	n.w.logf("%s has the offsets %d to %d, and is copied again", r, r.log.Start(), r.log.End())
 	n.drop(r)
-	n.markClosedLog(r.part, mark.Mark{Causes: mark.Rebuilding})
+	n.markClosedLog(r.part, incomplete.Mark{Causes: incomplete.Rebuilding})
 	n.imageChanged()
 	if r := n.replicas[r.part]; r != nil {
-		r.tail = partition.UnverifiedTail()
+		r.tail = replication.UnverifiedTail()
 	}
 }
 

@@ -382,7 +382,7 @@ func (n *node) serve(p part, m *metadata.Partition) {
 		}
 		n.replicas[p] = r
 		if n.runID > 1 {
-			r.tail = partition.UnverifiedTail()
+			r.tail = replication.UnverifiedTail()
 		}
 	}
 	r.fsync = n.usesFsync(p.name)
@@ -391,14 +391,14 @@ func (n *node) serve(p part, m *metadata.Partition) {
 	r.applyView(n.viewOf(p, m))
 }
 
-func (n *node) viewOf(p part, m *metadata.Partition) partition.View {
-	v := partition.ViewOf(m)
+func (n *node) viewOf(p part, m *metadata.Partition) replication.View {
+	v := replication.ViewOf(m)
 	layers := n.view().Layers()
 	layers.Topic = n.image.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: p.name})
-	v.MinInsync, v.OftenTrimmed = layers.ConfiguredMinISR(), partition.OftenTrimmed(n.image, p.name, m)
+	v.MinInsync, v.OftenTrimmed = layers.ConfiguredMinISR(), replication.OftenTrimmed(n.image, p.name, m)
 	for _, id := range m.Replicas {
 		if b, ok := n.image.Broker(id); ok {
-			v.Peers = append(v.Peers, partition.Peer{
+			v.Peers = append(v.Peers, replication.Peer{
 				Broker: id, Incarnation: b.Incarnation, MayJoinISR: !b.Fenced && !b.Draining,
 				Rack: b.Rack,
 			})
@@ -418,12 +418,12 @@ func (n *node) drop(r *replica) {
 }
 
 // proposeISR sends a leader's proposal to the controller.
-func (n *node) proposeISR(p part, x *partition.Proposal, done func(partition.ProposalOutcome)) {
+func (n *node) proposeISR(p part, x *replication.Proposal, done func(replication.ProposalOutcome)) {
 	change := controller.ISRChange{TopicID: p.topic, Partition: p.index, LeaderEpoch: x.LeaderEpoch, PartitionEpoch: x.PartitionEpoch}
 	change.ISR, change.Successor = x.ISR, x.Successor
 	c, err := n.view().ChangeISR(n.self(), change)
 	if err != nil {
-		n.schedule(0, func() { done(partition.ProposalRejected) })
+		n.schedule(0, func() { done(replication.ProposalRejected) })
 		return
 	}
 	if to := c.Changes[0]; to.Kind == metadata.ChangeUnclean {
@@ -432,11 +432,11 @@ func (n *node) proposeISR(p part, x *partition.Proposal, done func(partition.Pro
 	n.propose([]metadata.Command{c}, func(errs []error, err error) {
 		switch {
 		case errors.Is(err, errUnknownOutcome):
-			done(partition.ProposalUncertain)
+			done(replication.ProposalUncertain)
 		case err != nil || errs[0] != nil:
-			done(partition.ProposalRejected)
+			done(replication.ProposalRejected)
 		default:
-			done(partition.ProposalApplied)
+			done(replication.ProposalApplied)
 		}
 	})
 }

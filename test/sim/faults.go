@@ -271,12 +271,12 @@ func (w injector) failLastReplica() {
 }
 
 // failOnISRExpansion fires when a leader proposes a larger ISR. It cuts the joining replicas off and stops the leader soon after.
-func (w injector) failOnISRExpansion(r *replica, p *partition.Proposal) {
+func (w injector) failOnISRExpansion(r *replica, p *replication.Proposal) {
 	n, runID := r.n, r.n.runID
 	if w.healed || len(p.ISR) <= len(r.view.ISR) || w.chance(0.3) {
 		return
 	}
-	if slices.ContainsFunc(r.view.Peers, func(x partition.Peer) bool { return !x.MayJoinISR && slices.Contains(p.ISR, x.Member) }) {
+	if slices.ContainsFunc(r.view.Peers, func(x replication.Peer) bool { return !x.MayJoinISR && slices.Contains(p.ISR, x.Member) }) {
 		return // it will be refused
 	}
 	for _, m := range p.ISR {

@@ -218,7 +218,7 @@ func (n *node) resign() {
 		case m.Leader != metadata.NoBroker:
 			n.w.logf("broker %d copies %s-%d anew", n.id, p.name, p.index)
 			n.removeLog(p)
-			n.markClosedLog(p, mark.Mark{Causes: mark.Rebuilding})
+			n.markClosedLog(p, incomplete.Mark{Causes: incomplete.Rebuilding})
 			n.imageChanged()
 		}
 	}

@@ -114,7 +114,7 @@ func (w injector) injectDiskLoss(f Fault, n *node) {
 		if w.healed || !n.up {
 			return
 		}
-		former := map[part]partition.LogState{}
+		former := map[part]replication.LogState{}
 		for q, r := range n.replicas {
 			former[q] = r.state()
 		}
@@ -143,7 +143,7 @@ func (w injector) crashOrStop(n *node) {
 }
 
 // applyDiskFault changes the log directory of a stopped broker. Its metadata log stays.
-func (n *node) applyDiskFault(f Fault, p part, was partition.LogState) error {
+func (n *node) applyDiskFault(f Fault, p part, was replication.LogState) error {
 	switch snapshot, ok := n.w.diskLossOracle.snapshots[n]; {
 	case f == EmptyDisk:
 		n.w.diskLossOracle.snapshots[n] = n.takeImage() // it was only not mounted, and may return
@@ -162,7 +162,7 @@ func (n *node) applyDiskFault(f Fault, p part, was partition.LogState) error {
 	default:
 		n.durable.unservable[p], n.durable.suspectedLoss = true, true
 		if n.durable.clean && was.End > 0 && was.Mark.Causes.PreservesLogEnd() {
-			n.durable.formerEnds[p] = partition.EpochEnd{Epoch: was.LastEpoch, End: was.End}
+			n.durable.formerEnds[p] = replication.EpochEnd{Epoch: was.LastEpoch, End: was.End}
 		}
 		if err := n.disk.RemoveAll(n.dirOf(p)); err != nil || n.w.chance(0.6) {
 			return err
@@ -197,9 +197,9 @@ func (n *node) corruptAndRepair(p part) error {
 func (n *node) repairMissing(p part) {
 	at := n.durable.checkpoints[p]
 	end := max(at.recovery, at.hw)
-	m := mark.Mark{Causes: mark.Repaired, Holes: mark.Range{To: end}}
+	m := incomplete.Mark{Causes: incomplete.Repaired, Holes: incomplete.Range{To: end}}
 	if _, known := n.durable.formerEnds[p]; !known {
-		m.Causes |= mark.EndUnknown
+		m.Causes |= incomplete.EndUnknown
 	}
 	n.removeLog(p)
 	n.markClosedLog(p, m)

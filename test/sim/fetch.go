@@ -44,16 +44,16 @@ func (r *replica) park(again func()) {
 
 // followerStream is a leader's side of the runs of one follower.
 type followerStream struct {
-	sender partition.Sender
+	sender replication.Sender
 	latest *followerFetch // only this one is served
 }
 
 // followerFetch is a follower's request, and the way back to it.
 type followerFetch struct {
-	partition.Fetch
-	partition.FetchRequest
-	grant partition.SendGrant
-	reply func(partition.RunPosition, partition.FetchResponse, []byte)
+	replication.Fetch
+	replication.FetchRequest
+	grant replication.SendGrant
+	reply func(replication.RunPosition, replication.FetchResponse, []byte)
 }
 
 // fetch takes the follower's next step.
@@ -62,17 +62,17 @@ func (r *replica) fetch() {
 	if f == nil || leader == nil || r.inFlight != 0 || r.n.w.now < r.n.fetchesFrom || r.log.Mark().HasHoles() {
 		return
 	}
-	for f.Phase() == partition.Preparing {
+	for f.Phase() == replication.Preparing {
 		if !r.applyToLog(f.Prepare(r.state(), &r.tail), nil) {
 			return // the disk refused; the next tick tries again
 		}
 	}
 	switch a := f.NextAction(r.state()); a.Kind {
-	case partition.SendFetch:
+	case replication.SendFetch:
 		r.sendFetch(leader)
-	case partition.CompareBatches:
+	case replication.CompareBatches:
 		r.verifyLog(leader)
-	case partition.RestartAtArchive:
+	case replication.RestartAtArchive:
 		archiver{r}.restartFollower(a.LogStart)
 	}
 }
@@ -84,13 +84,13 @@ func (r *replica) sendFetch(leader *node) {
 	id, state := r.n.w.fetches, r.state()
 	r.inFlight = id
 	q := &followerFetch{FetchRequest: f.NextFetch(state), grant: r.receiver.NextGrant(id, int32(4*r.n.w.o.FetchBytes))}
-	q.Fetch = partition.Fetch{
+	q.Fetch = replication.Fetch{
 		Member: r.n.self(), End: q.From, LogStart: state.Start, HighWatermark: state.HighWatermark,
-		Synced: r.log.SyncedEnd(), Session: partition.Contact{Sent: r.n.mono(), Received: r.n.mono()},
+		Synced: r.log.SyncedEnd(), Session: replication.Contact{Sent: r.n.mono(), Received: r.n.mono()},
 		AgreedStart: r.agreedStart(),
 	}
 	// Responses take either lane, and overtake each other more freely than the product's do.
-	q.reply = func(at partition.RunPosition, a partition.FetchResponse, p []byte) {
+	q.reply = func(at replication.RunPosition, a replication.FetchResponse, p []byte) {
 		lane := toReplica
 		if len(p) > 0 && r.n.w.chance(0.25) {
 			lane = toReplicaInBulk
@@ -128,7 +128,7 @@ func (r *replica) verifyLog(n *node) {
 	r.execute(a, nil)
 }
 
-func (r *replica) sample(offset int64) (partition.LogSample, error) {
+func (r *replica) sample(offset int64) (replication.LogSample, error) {
 	return product.SampleLog(r.log, offset)
 }
 
@@ -136,7 +136,7 @@ func (r *replica) sample(offset int64) (partition.LogSample, error) {
 func (n *node) serveFollower(p part, q *followerFetch) {
 	r := n.replicas[p]
 	if r == nil || r.leader == nil {
-		q.respondWithoutRecords(partition.FetchResponse{Failure: partition.LeaderUnavailable})
+		q.respondWithoutRecords(replication.FetchResponse{Failure: replication.LeaderUnavailable})
 		return
 	}
 	to := r.followerStreams[q.Broker]
@@ -150,8 +150,8 @@ func (n *node) serveFollower(p part, q *followerFetch) {
 }
 
 // respondWithoutRecords answers a request without records.
-func (q *followerFetch) respondWithoutRecords(a partition.FetchResponse) {
-	q.reply(partition.RunPosition{Run: q.grant.Run, From: q.From}, a, nil)
+func (q *followerFetch) respondWithoutRecords(a replication.FetchResponse) {
+	q.reply(replication.RunPosition{Run: q.grant.Run, From: q.From}, a, nil)
 }
 
 func (r *replica) serve(to *followerStream, q *followerFetch, waited bool) {
@@ -159,7 +159,7 @@ func (r *replica) serve(to *followerStream, q *followerFetch, waited bool) {
 		return
 	}
 	if r.leader == nil || r.followerStreams[q.Broker] != to {
-		q.respondWithoutRecords(partition.FetchResponse{Failure: partition.LeaderUnavailable})
+		q.respondWithoutRecords(replication.FetchResponse{Failure: replication.LeaderUnavailable})
 		return
 	}
 	q.Committable = q.End
@@ -168,20 +168,20 @@ func (r *replica) serve(to *followerStream, q *followerFetch, waited bool) {
 	} else {
 		r.n.w.oracleOf(r.part).usedCache = true
 	}
-	log := partition.LeaderLog{Start: r.log.Start(), LocalStart: r.log.LocalStart(), End: r.log.End(), EndOf: r.endOf}
+	log := replication.LeaderLog{Start: r.log.Start(), LocalStart: r.log.LocalStart(), End: r.log.End(), EndOf: r.endOf}
 	log.EpochAt = func(offset int64) metadata.LeaderEpoch { return metadata.LeaderEpoch(r.log.EpochAt(offset)) }
 	a, effects := r.leader.ValidateFetch(q.Fetch, q.FetchRequest, log, r.n.mono())
 	r.applyEffects(effects)
 	a.LossPoint, a.LogStart, a.AgreedStart = r.log.Mark().LossPoint, r.log.Start(), r.agreedStart()
 	a.Removals.Below, a.Removals.Version = r.log.TombstoneRemovals().Get()
-	if a.Failure != partition.NoFailure || a.Diverging != nil {
+	if a.Failure != replication.NoFailure || a.Diverging != nil {
 		q.respondWithoutRecords(a)
 		return
 	}
-	v := partition.CheckFollowerLogStart(q.Fetch, q.FetchRequest, r.view.Eligible(q.Broker), r.leader.EpochStart(), r.state(),
+	v := replication.CheckFollowerLogStart(q.Fetch, q.FetchRequest, r.view.Eligible(q.Broker), r.leader.EpochStart(), r.state(),
 		commitlog.StartState(r.log))
 	if v.Wait {
-		a.Failure = partition.LeaderUnavailable
+		a.Failure = replication.LeaderUnavailable
 	}
 	a.MustRebuild = v.MustRebuild
 	if v.MustRebuild || v.Wait {
@@ -204,7 +204,7 @@ func (r *replica) serve(to *followerStream, q *followerFetch, waited bool) {
 }
 
 // sendRecords sends as many responses with records as the follower's grant allows.
-func (r *replica) sendRecords(s *partition.Sender, q *followerFetch, a partition.FetchResponse) {
+func (r *replica) sendRecords(s *replication.Sender, q *followerFetch, a replication.FetchResponse) {
 	for !s.InFlight() || s.SendsAhead(r.log.End()) {
 		at, next := s.Next(), int64(0)
 		bytes, err := r.read(at.From, r.log.End(), r.n.w.o.FetchBytes)
@@ -223,7 +223,7 @@ func (r *replica) sendRecords(s *partition.Sender, q *followerFetch, a partition
 }
 
 // handleResponse executes the follower's action for a response.
-func (r *replica) handleResponse(at partition.RunPosition, a partition.FetchResponse, p []byte) {
+func (r *replica) handleResponse(at replication.RunPosition, a replication.FetchResponse, p []byte) {
 	var current bool
 	if a.Request, current = r.receiver.RequestFor(at, r.follower.NextFetch(r.state())); !current {
 		return
@@ -232,41 +232,41 @@ func (r *replica) handleResponse(at partition.RunPosition, a partition.FetchResp
 	if b, _, err := batch.Next(p); err == nil {
 		a.FirstBase, a.FirstEnd = b.BaseOffset(), b.NextOffset()
 	}
-	if r.n.w.now < r.n.ignoreBoundsUntil && a.Failure == partition.NoFailure { // as if the next response never came
+	if r.n.w.now < r.n.ignoreBoundsUntil && a.Failure == replication.NoFailure { // as if the next response never came
 		a.HighWatermark, a.LogStart = min(a.HighWatermark, r.log.HighWatermark()), min(a.LogStart, r.log.Start())
 	}
 	r.execute(r.follower.HandleResponse(a, r.state(), r.endOf), p)
 }
 
 // execute takes an action. Unless it fetches at once, the next tick does.
-func (r *replica) execute(action partition.Action, p []byte) {
-	if action = r.follower.BeginAction(action); action.Kind != partition.Append {
+func (r *replica) execute(action replication.Action, p []byte) {
+	if action = r.follower.BeginAction(action); action.Kind != replication.Append {
 		r.receiver.EndRun()
 	}
 	switch action.Kind {
-	case partition.Quarantine:
+	case replication.Quarantine:
 		r.quarantine(action.Quarantine)
 		r.follower.MarkQuarantined(action.Quarantine)
 		r.fetch()
-	case partition.RestartAtArchive:
+	case replication.RestartAtArchive:
 		archiver{r}.restartFollower(action.LogStart)
-	case partition.StopAndRebuild:
+	case replication.StopAndRebuild:
 		r.checkRefill()
 		r.rebuild()
-	case partition.Rebuild:
+	case replication.Rebuild:
 		r.n.w.rebuilds++
 		r.n.w.checkRebuild(r)
 		r.rebuild()
-	case partition.TakeOver:
+	case replication.TakeOver:
 		r.takeOver()
-	case partition.Wait, partition.RetryFetch, partition.RejectTruncation:
+	case replication.Wait, replication.RetryFetch, replication.RejectTruncation:
 		if action.Resign {
 			r.rebuild()
 		}
 	default:
 		if !r.applyToLog(action, p) {
 			r.receiver.EndRun()
-		} else if action.Kind == partition.Append {
+		} else if action.Kind == replication.Append {
 			r.receiver.Appended(len(p))
 		}
 		if !r.n.cannotWrite() {
@@ -276,12 +276,12 @@ func (r *replica) execute(action partition.Action, p []byte) {
 }
 
 // applyToLog is a follower's work on its log. It reports whether the log took it.
-func (r *replica) applyToLog(a partition.Action, p []byte) bool {
+func (r *replica) applyToLog(a replication.Action, p []byte) bool {
 	epoch := int32(r.view.LeaderEpoch)
 	var err error
 	switch a.Kind {
-	case partition.Append:
-		r.changeMark(mark.Mark{LossPoint: a.LossPoint}.Merge)
+	case replication.Append:
+		r.changeMark(incomplete.Mark{LossPoint: a.LossPoint}.Merge)
 		err = r.log.TombstoneRemovals().InheritFromLeader(a.InheritRemovals.Below, a.InheritRemovals.Version)
 		if err == nil && len(p) > 0 {
 			if _, err = r.log.AppendAsFollower(epoch, p); err == nil {
@@ -295,18 +295,18 @@ func (r *replica) applyToLog(a partition.Action, p []byte) bool {
 		}
 		if err == nil && r.follower.CaughtUp(a, len(p), r.state()) {
 			r.follower.VerifyTailIfCaughtUp(a, len(p), r.state(), &r.tail)
-			r.changeMark(mark.Mark.AfterCatchUp)
+			r.changeMark(incomplete.Mark.AfterCatchUp)
 		}
 		r.setHighWatermark(a.HighWatermark)
 		if err == nil && (a.LogStart > r.log.Start() || a.AgreedStart > r.agreedStart()) {
 			r.raiseStart(func(to int64) error { return commitlog.StartState(r.log).FollowLeader(to, a.AgreedStart) }, a.LogStart)
 		}
-	case partition.Truncate:
+	case replication.Truncate:
 		r.n.w.logf("%s cuts its log from %d to %d", r, r.log.End(), a.To)
 		r.n.w.noteTruncation(r, a.To)
 		err = r.log.TruncateTo(epoch, a.To)
 		r.trackTruncation()
-	case partition.TruncateFully:
+	case replication.TruncateFully:
 		r.n.w.logf("%s begins anew at %d", r, a.To)
 		if err = r.log.TruncateFully(epoch, a.To); err == nil {
 			r.base, r.recs = a.To, nil
@@ -321,13 +321,13 @@ func (r *replica) applyToLog(a partition.Action, p []byte) bool {
 }
 
 // changeISR asks the controller for another ISR.
-func (n *node) changeISR(r *replica, p *partition.Proposal) {
+func (n *node) changeISR(r *replica, p *replication.Proposal) {
 	leader := r.leader
 	n.w.logf("%s proposes isr %v at epoch %d", r, brokersOf(p.ISR), p.PartitionEpoch)
 	if n.w.o.FailOnISRExpansion {
 		n.w.chaos.failOnISRExpansion(r, p)
 	}
-	n.proposeISR(r.part, p, func(o partition.ProposalOutcome) {
+	n.proposeISR(r.part, p, func(o replication.ProposalOutcome) {
 		if r.leader == leader && leader != nil {
 			r.applyEffects(leader.ProposalDone(p, o, n.mono()))
 		}

@@ -69,7 +69,7 @@ func (w injector) changeLeader(f Fault, caller *node) {
 			}
 		})
 	})
-	caller.schedule(partition.HandoverWait, propose)
+	caller.schedule(replication.HandoverWait, propose)
 	victim := map[Fault]*node{
 		KillOldLeader: leader, KillSuccessor: w.nodeByID(handovers[0].Successor), KillProposer: caller,
 	}[f]
@@ -85,7 +85,7 @@ func (n *node) handOver(h controller.Handover, done func()) {
 	if r == nil || r.leader == nil || r.view.LeaderEpoch != h.LeaderEpoch || r.view.PartitionEpoch != h.PartitionEpoch {
 		return // the proposer times out
 	}
-	lead, end, deadline := r.leader, r.log.End(), n.w.now+partition.HandoverWait
+	lead, end, deadline := r.leader, r.log.End(), n.w.now+replication.HandoverWait
 	lead.HoldWrites(n.mono())
 	record := &handover{Handover: h, ackedEnd: r.ackedEnd, successorEnd: -1}
 	n.w.oracleOf(r.part).handover = record

@@ -10,30 +10,30 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// impairmentDriver is the shell around package impair on one node. It runs only in worlds with racks.
+// impairmentDriver is the shell around package impairment on one node. It runs only in worlds with racks.
 type impairmentDriver struct {
 	n               *node
-	observer        impair.Observer
-	detector        *impair.Detector
-	impairmentState impair.State
+	observer        impairment.Observer
+	detector        *impairment.Detector
+	impairmentState impairment.State
 }
 
 func (n *node) startImpairmentDriver() {
-	x := &impairmentDriver{n: n, detector: impair.NewDetector()}
+	x := &impairmentDriver{n: n, detector: impairment.NewDetector()}
 	n.impairmentDriver = x
 	n.schedule(n.w.between(0, time.Second), x.tick)
 	n.schedule(n.w.between(0, time.Second), x.timeSync)
 }
 
 // impaired is the verdict as this node knows it. Without racks, it knows all disks at once.
-func (n *node) impaired() *impair.State {
+func (n *node) impaired() *impairment.State {
 	if n.impairmentDriver != nil {
 		return &n.impairmentDriver.impairmentState
 	}
-	var s impair.State
+	var s impairment.State
 	for _, m := range n.w.nodes {
 		if m.cannotWrite() {
-			s.Brokers = append(s.Brokers, impair.Broker{ID: m.id, Cause: impair.LogDirUnwritable})
+			s.Brokers = append(s.Brokers, impairment.Broker{ID: m.id, Cause: impairment.LogDirUnwritable})
 		}
 	}
 	return &s
@@ -50,7 +50,7 @@ func (x *impairmentDriver) tick() {
 	} else if l := n.w.raft.leader; l != nil && l != n {
 		x.heartbeat(l)
 	}
-	n.schedule(impair.TickInterval, x.tick)
+	n.schedule(impairment.TickInterval, x.tick)
 }
 
 func (x *impairmentDriver) timeSync() {
@@ -71,29 +71,29 @@ func (x *impairmentDriver) exchange(to *node, serve func() (respond func(resent 
 	})
 }
 
-func (x *impairmentDriver) probe(p impair.Probe) {
+func (x *impairmentDriver) probe(p impairment.Probe) {
 	n, to, over := x.n, x.n.w.nodeByID(p.To.Broker), false
-	done := func(o impair.ProbeResult) {
+	done := func(o impairment.ProbeResult) {
 		if !over {
 			over = true
 			x.observer.RecordProbeResult(p, o, n.mono())
 		}
 	}
-	n.schedule(impair.UnreachableAfter, func() { done(impair.ProbeResult{}) })
+	n.schedule(impairment.UnreachableAfter, func() { done(impairment.ProbeResult{}) })
 	if n.w.net.canConnect(n.host, to.host) {
 		x.exchange(to, func() func(bool) {
 			deaf := to.impairmentDriver.observer.RecordIncomingProbe(n.id, p.Lossy, to.mono())
 			return func(resent bool) {
-				done(impair.ProbeResult{Responded: true, Retransmitted: resent, ReverseSilent: deaf})
+				done(impairment.ProbeResult{Responded: true, Retransmitted: resent, ReverseSilent: deaf})
 			}
 		})
 	}
 }
 
-func (x *impairmentDriver) report() impair.Report {
+func (x *impairmentDriver) report() impairment.Report {
 	r := x.observer.Report()
 	if x.n.cannotWrite() {
-		r.DiskFault = impair.LogDirUnwritable
+		r.DiskFault = impairment.LogDirUnwritable
 	}
 	return r
 }
@@ -125,7 +125,7 @@ func (x *impairmentDriver) heartbeat(l *node) {
 // decide is the controller's part.
 func (x *impairmentDriver) decide() {
 	n := x.n
-	c := impair.Cluster{Self: n.id, Brokers: n.image.Brokers()}
+	c := impairment.Cluster{Self: n.id, Brokers: n.image.Brokers()}
 	for _, m := range n.w.nodes {
 		if m.voter {
 			c.Voters = append(c.Voters, m.id)

@@ -16,7 +16,7 @@ import (
 
 // markLogs marks the logs before a registration, given the current image. It returns all causes,
 // and whether a log lacks records that another replica may have.
-func (n *node) markLogs(im *metadata.Image) (all mark.Causes, missesRecords bool) {
+func (n *node) markLogs(im *metadata.Image) (all incomplete.Causes, missesRecords bool) {
 	b, known := im.Broker(n.id)
 	elsewhere := known && !slices.Contains(n.durable.starts, b.Incarnation)
 	for _, p := range n.w.parts {
@@ -29,9 +29,9 @@ func (n *node) markLogs(im *metadata.Image) (all mark.Causes, missesRecords bool
 		case n.durable.unservable[p]:
 			delete(n.durable.formerEnds, p)
 		case missing != nil:
-			n.markClosedLog(p, mark.Mark{Causes: mark.NewDisk})
+			n.markClosedLog(p, incomplete.Mark{Causes: incomplete.NewDisk})
 		default:
-			n.markClosedLog(p, mark.Mark{Causes: mark.OlderDisk})
+			n.markClosedLog(p, incomplete.Mark{Causes: incomplete.OlderDisk})
 		}
 		m, missing := commitlog.ReadMarkOffline(n.disk, n.dirOf(p))
 		all |= m.Causes
@@ -41,7 +41,7 @@ func (n *node) markLogs(im *metadata.Image) (all mark.Causes, missesRecords bool
 	return all, missesRecords
 }
 
-func (n *node) markClosedLog(p part, m mark.Mark) {
+func (n *node) markClosedLog(p part, m incomplete.Mark) {
 	err := cmp.Or(files.MakeDir(n.disk, n.dirOf(p)), commitlog.ChangeMarkOffline(n.disk, n.dirOf(p), m.Merge))
 	if err != nil {
 		n.w.fail("broker %d: mark %s-%d: %v", n.id, p.name, p.index, err)
@@ -56,7 +56,7 @@ func (n *node) suspectsLoss() bool {
 	})
 }
 
-func (r *replica) changeMark(change func(mark.Mark) mark.Mark) {
+func (r *replica) changeMark(change func(incomplete.Mark) incomplete.Mark) {
 	if err := r.log.ChangeMark(change); err != nil && !isDiskUnwritable(err) {
 		r.n.w.fail("%s: mark: %v", r, err)
 	}
@@ -64,7 +64,7 @@ func (r *replica) changeMark(change func(mark.Mark) mark.Mark) {
 
 func (n *node) markBehind(p part) {
 	if r := n.replicas[p]; r != nil && r.leader == nil {
-		r.changeMark(mark.Mark{Causes: mark.ElectedOutOfSync}.Merge)
+		r.changeMark(incomplete.Mark{Causes: incomplete.ElectedOutOfSync}.Merge)
 	}
 }
 
@@ -87,10 +87,10 @@ func (r *replica) settleMark() {
 	for _, l := range losses {
 		r.n.w.reportLoss(r, l)
 	}
-	r.changeMark(func(mark.Mark) mark.Mark { return next })
+	r.changeMark(func(incomplete.Mark) incomplete.Mark { return next })
 }
 
-func (r *replica) quarantine(k partition.QuarantineRange) {
+func (r *replica) quarantine(k replication.QuarantineRange) {
 	if k.Empty() {
 		return
 	}
@@ -100,7 +100,7 @@ func (r *replica) quarantine(k partition.QuarantineRange) {
 			r.n.durable.quarantined = append(r.n.durable.quarantined, x.value)
 		}
 	}
-	if k.Loss != (mark.Loss{}) {
+	if k.Loss != (incomplete.Loss{}) {
 		r.n.w.reportLoss(r, k.Loss)
 	}
 }
@@ -108,15 +108,15 @@ func (r *replica) quarantine(k partition.QuarantineRange) {
 // rebuildRepaired copies a log with holes again, as soon as it has a leader.
 func (r *replica) rebuildRepaired() {
 	if n := r.n; r.follower != nil && !r.view.Eligible(n.id) && r.log.Mark().HasHoles() {
-		r.quarantine(partition.QuarantineRange{From: r.base, To: r.log.End()})
+		r.quarantine(replication.QuarantineRange{From: r.base, To: r.log.End()})
 		n.drop(r)
-		n.markClosedLog(r.part, mark.Mark{Causes: mark.Rebuilding})
+		n.markClosedLog(r.part, incomplete.Mark{Causes: incomplete.Rebuilding})
 		n.imageChanged()
 	}
 }
 
 // reportLoss fails if a loss is told although nothing has happened that could explain it.
-func (w *World) reportLoss(r *replica, l mark.Loss) {
+func (w *World) reportLoss(r *replica, l incomplete.Loss) {
 	w.logf("%s tells of a loss: %+v", r, l)
 	t := w.oracleOf(r.part)
 	t.lossReported = true

@@ -34,7 +34,7 @@ type mirrorOracle struct {
 	rewind       metadata.Rewind // the newest
 	failure      *mirror.Failure // until the operator has rewound
 	staleKeyRisk mirror.StaleKeyRisk
-	drained      *partition.Leader // has all that the stopped source has
+	drained      *replication.Leader // has all that the stopped source has
 }
 
 // position is the end of a batch.
@@ -242,7 +242,7 @@ func (w mirrorRun) leaderOf(p part) *replica {
 // produceLocally writes the first batch of a local producer whose id the source has used too.
 func (w mirrorRun) produceLocally(p part, id int64) {
 	w.values++
-	value, stored, waiting := w.values, false, (*partition.Leader)(nil)
+	value, stored, waiting := w.values, false, (*replication.Leader)(nil)
 	w.await(60*time.Second, "a stored record of a local producer", func() bool {
 		r := w.leaderOf(p)
 		if stored || r == nil || r.ingest != nil || waiting == r.leader {

@@ -82,10 +82,10 @@ type durableState struct {
 	unsyncedLost  bool        // since the confirmed start, what was not synced may have been lost
 	suspectedLoss bool        // since the confirmed start, a sync or the opening of a log has failed
 	checkpoints   map[part]checkpoint
-	unservable    map[part]bool               // logs that are known to be damaged
-	formerEnds    map[part]partition.EpochEnd // of those, as far as a clean stop has recorded them
-	quarantined   []int64                     // the values in its strays
-	expiryState   agree.Message
+	unservable    map[part]bool                 // logs that are known to be damaged
+	formerEnds    map[part]replication.EpochEnd // of those, as far as a clean stop has recorded them
+	quarantined   []int64                       // the values in its strays
+	expiryState   expiry.Message
 	synced        durability.Topics
 }
 
@@ -129,7 +129,7 @@ func newNode(w *World, host int) *node {
 
 // format is an empty disk.
 func (n *node) format() {
-	n.durable = durableState{checkpoints: map[part]checkpoint{}, unservable: map[part]bool{}, formerEnds: map[part]partition.EpochEnd{}}
+	n.durable = durableState{checkpoints: map[part]checkpoint{}, unservable: map[part]bool{}, formerEnds: map[part]replication.EpochEnd{}}
 	if err := cmp.Or(n.disk.MkdirAll(logDir, 0o755), n.disk.SyncDir("/")); err != nil {
 		panic(err)
 	}

@@ -86,7 +86,7 @@ func (w *World) openTransaction() error {
 
 // rebuildCount counts how often a replica was copied again from one leader while it was not fenced.
 type rebuildCount struct {
-	from  *partition.Leader
+	from  *replication.Leader
 	by    uuid.UUID // incarnation
 	times int
 }
@@ -94,7 +94,7 @@ type rebuildCount struct {
 // checkRebuild fails if a follower must start again and again: its leader has to wait for it.
 func (w *World) checkRebuild(r *replica) {
 	source := w.nodeByID(r.view.Leader).replicas[r.part]
-	if source == nil || !slices.Contains(source.view.Peers, partition.Peer{Member: r.n.self(), MayJoinISR: true}) {
+	if source == nil || !slices.Contains(source.view.Peers, replication.Peer{Member: r.n.self(), MayJoinISR: true}) {
 		return
 	}
 	c := &w.oracleOf(r.part).rebuildCount

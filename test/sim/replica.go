@@ -23,12 +23,12 @@ type replica struct {
 	// leaderCheckPending is set while a damaged replica leads and has not verified its log: it may lack committed records.
 	leaderCheckPending bool
 
-	view            partition.View
-	tail            partition.TailState
-	leader          *partition.Leader
-	follower        *partition.Follower
+	view            replication.View
+	tail            replication.TailState
+	leader          *replication.Leader
+	follower        *replication.Follower
 	inFlight        int64 // the last request, until a response has come; else 0
-	receiver        partition.Receiver
+	receiver        replication.Receiver
 	followerStreams map[metadata.BrokerID]*followerStream // of a leader
 	waits           []*ackWait
 	held            []func() // writes that wait for a handover
@@ -128,8 +128,8 @@ func (r *replica) raiseStart(raise func(int64) error, to int64) {
 	r.trackTruncation()
 }
 
-func (r *replica) state() partition.LogState {
-	return partition.LogState{
+func (r *replica) state() replication.LogState {
+	return replication.LogState{
 		Start: r.log.Start(), End: r.log.End(), HighWatermark: r.log.HighWatermark(), LastEpoch: metadata.LeaderEpoch(r.log.LastEpoch()),
 		Eligible: r.view.Eligible(r.n.id), HasOpenTxn: r.log.ShutdownState().Stable >= 0,
 		CompactedBelow: r.log.TombstoneRemovals().CompactedBelow(), InheritedVersion: r.log.TombstoneRemovals().InheritedVersion(),
@@ -138,13 +138,13 @@ func (r *replica) state() partition.LogState {
 	}
 }
 
-func (r *replica) endOf(e metadata.LeaderEpoch) partition.EpochEnd {
+func (r *replica) endOf(e metadata.LeaderEpoch) replication.EpochEnd {
 	x := r.log.EndOffsetForEpoch(int32(e))
-	return partition.EpochEnd{Epoch: metadata.LeaderEpoch(x.Epoch), End: x.End}
+	return replication.EpochEnd{Epoch: metadata.LeaderEpoch(x.Epoch), End: x.End}
 }
 
 // applyView takes what an image says about the partition.
-func (r *replica) applyView(v partition.View) {
+func (r *replica) applyView(v replication.View) {
 	if v.LeaderEpoch < r.view.LeaderEpoch {
 		return
 	}
@@ -179,8 +179,8 @@ func (r *replica) newRole() {
 		archiver{r}.leadOrRepair()
 	case metadata.NoBroker:
 	default:
-		o := partition.FollowerOptions{Self: r.n.id, StartInspector: commitlog.StartState(r.log), HasStore: r.n.w.store != nil}
-		r.follower = new(partition.NewFollower(o, r.view))
+		o := replication.FollowerOptions{Self: r.n.id, StartInspector: commitlog.StartState(r.log), HasStore: r.n.w.store != nil}
+		r.follower = new(replication.NewFollower(o, r.view))
 		r.fetch()
 	}
 }
@@ -189,7 +189,7 @@ func (r *replica) lead() {
 	r.n.w.logf("%s leads epoch %d, end %d, hw %d, isr %v", r, r.view.LeaderEpoch, r.log.End(), r.log.HighWatermark(), r.view.ISR)
 	r.traceOpenTransactions()
 	r.settleMark()
-	l, effects := partition.NewLeader(partition.LeaderOptions{
+	l, effects := replication.NewLeader(replication.LeaderOptions{
 		Self: r.n.self(), View: r.view,
 		End: r.log.End(), Committable: r.counted(), HighWatermark: r.log.HighWatermark(),
 		MaxLag: r.n.w.o.MaxLag, FetchWait: fetchWait, Now: r.n.mono(),
@@ -204,7 +204,7 @@ func (r *replica) lead() {
 }
 
 // applyEffects does what the leader's state machine asks for.
-func (r *replica) applyEffects(e partition.Effects) {
+func (r *replica) applyEffects(e replication.Effects) {
 	if mayMissRecords := r.n.w.oracleOf(r.part).corrupted == r.n && !r.tail.Verified() && len(r.view.ISR)+len(r.view.ELR) > 1; r.leaderCheckPending && !mayMissRecords {
 		r.leaderCheckPending = false
 		r.n.w.checkLeader(r)

@@ -14,7 +14,7 @@ import (
 
 // In these worlds, records expire within seconds by the brokers' default retention. One broker is
 // the odd one: it gets other defaults, or a clock that is hours or years off. All run package
-// agree. The rule is that a record which the others would keep is still served, and that one which
+// expiry. The rule is that a record which the others would keep is still served, and that one which
 // all would delete goes.
 
 const (
@@ -103,9 +103,9 @@ func (a *retentionOracle) awaitConvergence() {
 	})
 }
 
-// expiryDriver is the shell around a broker's agree.State.
+// expiryDriver is the shell around a broker's expiry.State.
 type expiryDriver struct {
-	*agree.State
+	*expiry.State
 	n      *node
 	static map[string]string
 }
@@ -115,16 +115,16 @@ func startExpiryDriver(n *node) {
 	if a := n.w.retentionOracle; a.misconfigured == n && a.static != nil {
 		g.static = a.static
 	}
-	g.State = agree.New(n.self(), g.static, n.durable.expiryState, g.read())
+	g.State = expiry.New(n.self(), g.static, n.durable.expiryState, g.read())
 	n.expiryDriver = g
 	g.round()
 }
 
-func (g *expiryDriver) read() agree.ClockReading {
-	return agree.ClockReading{Wall: g.n.wall(), Uptime: g.n.mono()}
+func (g *expiryDriver) read() expiry.ClockReading {
+	return expiry.ClockReading{Wall: g.n.wall(), Uptime: g.n.mono()}
 }
 
-// stamp is the clock by which a broker dates its logs, like agreement.Service.Timestamp.
+// stamp is the clock by which a broker dates its logs, like expiryservice.Service.Timestamp.
 func (n *node) stamp() time.Time {
 	if g := n.expiryDriver; g != nil {
 		return g.Timestamp(g.read())
@@ -134,14 +134,14 @@ func (n *node) stamp() time.Time {
 
 func (g *expiryDriver) track() {
 	n := g.n
-	c := agree.Cluster{Peers: map[metadata.BrokerID]agree.Peer{}, IsVoter: n.voter, HasController: n.raftLeader != nil}
+	c := expiry.Cluster{Peers: map[metadata.BrokerID]expiry.Peer{}, IsVoter: n.voter, HasController: n.raftLeader != nil}
 	for _, m := range n.w.nodes {
 		switch b, registered := n.image.Broker(m.id); {
 		case m == n:
 		case registered:
-			c.Peers[m.id] = agree.Peer{Incarnation: b.Incarnation, Fenced: b.Fenced, Voter: m.voter}
+			c.Peers[m.id] = expiry.Peer{Incarnation: b.Incarnation, Fenced: b.Fenced, Voter: m.voter}
 		case m.voter:
-			c.Peers[m.id] = agree.Peer{Voter: true}
+			c.Peers[m.id] = expiry.Peer{Voter: true}
 		}
 	}
 	g.UpdateMembers(c)
@@ -164,7 +164,7 @@ func (g *expiryDriver) round() {
 	n.schedule(n.w.between(exchangeEvery/2, exchangeEvery), g.round)
 }
 
-func (g *expiryDriver) call(m *node, q agree.Message, sent agree.ClockReading) {
+func (g *expiryDriver) call(m *node, q expiry.Message, sent expiry.ClockReading) {
 	send := func(from, to *node, do func()) { to.w.net.send(from.conn(to, toControl), func() { to.deliver(do) }) }
 	send(g.n, m, func() {
 		m.expiryDriver.track()

@@ -14,7 +14,7 @@ const confirmWindow = 2 * time.Second
 // That is a barrier, which passes if the broker reaches the quorum and has applied all of its log.
 func (r *replica) confirm() {
 	n, quorum := r.n, r.n.w.raft
-	if !r.leader.CheckLeadership(partition.LeaseState{}, n.mono()).NeedsController {
+	if !r.leader.CheckLeadership(replication.LeaseState{}, n.mono()).NeedsController {
 		return
 	}
 	if l := quorum.leader; l != nil && quorum.hasQuorum(l) && n.w.net.bidirectional(n.host, l.host) && n.applied == len(quorum.log) {

@@ -165,7 +165,7 @@ func loseLoneLeader(w *World, leaderIsOld, controllerIsOld bool) (committed bool
 	}
 	stopAll(w)
 	w.diskFaultInjected = true
-	if err := leader.applyDiskFault(EmptyDisk, p, partition.LogState{}); err != nil {
+	if err := leader.applyDiskFault(EmptyDisk, p, replication.LogState{}); err != nil {
 		w.fail("%v", err)
 	}
 	leader.recoverDisk(true)

@@ -75,7 +75,7 @@ func (z *zones) partition(p part) *metadata.Partition {
 	return &t.Partitions[p.index]
 }
 
-func (z *zones) impairmentState() *impair.State { return z.raft.leader.impaired() }
+func (z *zones) impairmentState() *impairment.State { return z.raft.leader.impaired() }
 
 // links calls f for each direction between the brokers of a set and the others.
 func (z *zones) links(in func(*node) bool, f func(link)) {

@@ -1,6 +1,6 @@
 //go:build virtualclock
 
-package stories
+package scenario
 
 import (
 	"context"
@@ -54,7 +54,7 @@ var latest = kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd())
 func (a *app) start(more ...kgo.Opt) {
 	cl := a.scenario.load.Client(slices.Concat(a.options, more)...)
 	a.instances = append(a.instances, instance{cl, testkit.Run(a.scenario.T, func(ctx context.Context) error {
-		for tick.Sleep(ctx.Done(), a.processingTime) {
+		for timeutil.Sleep(ctx.Done(), a.processingTime) {
 			fetches := cl.PollFetches(ctx)
 			fetches.EachRecord(a.recordRead)
 			if err := fetches.Err(); err != nil && ctx.Err() == nil {

@@ -1,6 +1,6 @@
 //go:build virtualclock
 
-package stories
+package scenario
 
 import (
 	"context"
@@ -21,14 +21,14 @@ import (
 
 const saslPort, tlsPort = "9094", "9095"
 
-func address(b *rig.Broker, port string) string {
+func address(b *testcluster.Broker, port string) string {
 	host, _, _ := strings.Cut(b.Addr, ":")
 	return net.JoinHostPort(host, port)
 }
 
 // addSecureListeners adds a listener for users, who have no rights, and one with a certificate.
-func (d *workday) addSecureListeners(b *rig.Broker) {
-	rig.Set(
+func (d *workday) addSecureListeners(b *testcluster.Broker) {
+	testcluster.Set(
 		fmt.Sprintf("listeners=PLAINTEXT://%s,SASL_PLAINTEXT://%s,SSL://%s",
 			b.Addr, address(b, saslPort), address(b, tlsPort)),
 		"ssl.keystore.location="+d.keyStore, "sasl.enabled.mechanisms=PLAIN", "super.users=User:ANONYMOUS",
@@ -43,8 +43,8 @@ func (d *workday) saslOptions(user, password string) []kgo.Opt {
 	}
 }
 
-func ofTopic(name string) func(ledger.Finding) bool {
-	return func(f ledger.Finding) bool { return f.Topic == name }
+func ofTopic(name string) func(alertstate.Finding) bool {
+	return func(f alertstate.Finding) bool { return f.Topic == name }
 }
 
 func (d *workday) routineRejections() {
@@ -91,7 +91,7 @@ func (d *workday) fencing() {
 			}
 		}, kgo.TransactionalID("shared"))
 	}
-	d.expect("producers fence each other", 4, 12, func(f ledger.Finding) bool {
+	d.expect("producers fence each other", 4, 12, func(f alertstate.Finding) bool {
 		return f.ID == "clients-refused" && strings.Contains(f.Subject, "shared")
 	})
 }

@@ -1,6 +1,6 @@
 //go:build virtualclock
 
-package stories
+package scenario
 
 import (
 	"context"
@@ -36,7 +36,7 @@ type step struct {
 
 // With default delays, each incident gets one beginning and one true end, and ordinary work gets none.
 func TestDayOfIncidentsSendsExpectedAlerts(t *testing.T) {
-	rig.RunInBubble(t, func(t *testing.T) {
+	testcluster.RunInBubble(t, func(t *testing.T) {
 		d := &workday{ca: certstest.NewCA("ca")}
 		d.keyStore = certstest.File(t, d.certificate(30*day))
 		d.scenario = startScenario(t, 3, nearlyFullDisk, d.addSecureListeners)
@@ -69,24 +69,24 @@ func (d *workday) run(from, to minute, interval time.Duration, work func(context
 	d.load.Go(func(ctx context.Context) {
 		ctx, cancel := context.WithDeadline(ctx, d.time(to))
 		defer cancel()
-		tick.Sleep(ctx.Done(), time.Until(d.time(from)))
+		timeutil.Sleep(ctx.Done(), time.Until(d.time(from)))
 		cl := d.load.Client(opts...)
 		defer cl.Close()
-		for ; ctx.Err() == nil; tick.Sleep(ctx.Done(), interval) {
+		for ; ctx.Err() == nil; timeutil.Sleep(ctx.Done(), interval) {
 			work(ctx, cl)
 		}
 	})
 }
 
 // expect notes an incident that must be told within five minutes.
-func (d *workday) expect(name string, from, to minute, matches func(ledger.Finding) bool) *incident {
+func (d *workday) expect(name string, from, to minute, matches func(alertstate.Finding) bool) *incident {
 	in := &incident{name: name, matches: matches, from: d.time(from), to: d.time(to), firesWithin: 5 * time.Minute}
 	d.incidents = append(d.incidents, in)
 	return in
 }
 
 // allow notes what may be told once.
-func (d *workday) allow(name string, from, to minute, matches func(ledger.Finding) bool) {
+func (d *workday) allow(name string, from, to minute, matches func(alertstate.Finding) bool) {
 	d.expect(name, from, to, matches).firesWithin = 0
 }
 

@@ -1,6 +1,6 @@
 //go:build virtualclock
 
-package stories
+package scenario
 
 import (
 	"context"
@@ -23,22 +23,22 @@ import (
 
 type brokerFault struct {
 	name   string
-	inject func(*scenario, *rig.Broker) (undo func())
+	inject func(*scenario, *testcluster.Broker) (undo func())
 }
 
 // brokerFaults are the faults after which three brokers with default settings must have lost nothing.
 var brokerFaults = []brokerFault{
-	{"is stopped", func(_ *scenario, b *rig.Broker) func() { b.Stop(); return b.Restart }},
-	{"is killed", func(s *scenario, b *rig.Broker) func() { s.Kill(b); return b.Restart }},
-	{"is cut off", func(_ *scenario, b *rig.Broker) func() { return b.Isolate() }},
-	{"loses its disk", func(s *scenario, b *rig.Broker) func() { s.Kill(b); b.ReplaceDisk(); return b.Restart }},
-	{"loses its power", func(s *scenario, b *rig.Broker) func() {
+	{"is stopped", func(_ *scenario, b *testcluster.Broker) func() { b.Stop(); return b.Restart }},
+	{"is killed", func(s *scenario, b *testcluster.Broker) func() { s.Kill(b); return b.Restart }},
+	{"is cut off", func(_ *scenario, b *testcluster.Broker) func() { return b.Isolate() }},
+	{"loses its disk", func(s *scenario, b *testcluster.Broker) func() { s.Kill(b); b.ReplaceDisk(); return b.Restart }},
+	{"loses its power", func(s *scenario, b *testcluster.Broker) func() {
 		heal := b.Isolate() // a machine without power closes no connection
 		s.Kill(b)
 		b.Disk.PowerLoss()
 		return func() { heal(); b.Restart() }
 	}},
-	{"has a slow disk", func(_ *scenario, b *rig.Broker) func() {
+	{"has a slow disk", func(_ *scenario, b *testcluster.Broker) func() {
 		b.FaultyFS.SetHook(func(op vfs.Op) *vfs.Fault {
 			if op.Kind == vfs.Write || op.Kind == vfs.Sync {
 				time.Sleep(time.Second)
@@ -47,7 +47,7 @@ var brokerFaults = []brokerFault{
 		})
 		return b.FaultyFS.ClearFaults
 	}},
-	{"is killed with all others", func(s *scenario, _ *rig.Broker) func() {
+	{"is killed with all others", func(s *scenario, _ *testcluster.Broker) func() {
 		s.Kill(s.Brokers...)
 		return func() { s.StartBrokers(s.Brokers...) }
 	}},
@@ -56,13 +56,13 @@ var brokerFaults = []brokerFault{
 // Five accidents, one after the other, cost no record, and stop no client for long.
 func TestFaultsLoseNoRecord(t *testing.T) {
 	eachSeed(t, *faults, func(t *testing.T, rng *rand.Rand) {
-		s := startScenario(t, 3, rig.Set("offsets.topic.num.partitions=3")) // 50 would be most of a restart's work
+		s := startScenario(t, 3, testcluster.Set("offsets.topic.num.partitions=3")) // 50 would be most of a restart's work
 		s.create("orders", 3)
 		s.create("payments", 3)
 		s.load.Stream("orders", 3, 200*time.Millisecond)
 		x := &workload.Transactor{Load: s.load, Topics: []string{"payments"}, Partitions: 3}
 		s.load.Go(func(ctx context.Context) {
-			for tick.Sleep(ctx.Done(), 500*time.Millisecond) {
+			for timeutil.Sleep(ctx.Done(), 500*time.Millisecond) {
 				_, _ = x.Next() // the history has the outcome
 			}
 		})
@@ -91,8 +91,8 @@ func TestRetentionRunsWithoutAQuorum(t *testing.T) {
 	const diskBytes, recordBytes = 100 << 20, 256 << 10
 	for _, n := range []int{2, 3} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
-			rig.RunInBubble(t, func(t *testing.T) {
-				s := startScenario(t, n, func(b *rig.Broker) { b.Disk.SetCapacity(diskBytes) })
+			testcluster.RunInBubble(t, func(t *testing.T) {
+				s := startScenario(t, n, func(b *testcluster.Broker) { b.Disk.SetCapacity(diskBytes) })
 				s.create("metrics", 1, "retention.bytes=4194304", "min.insync.replicas=1")
 				s.reassignTo("metrics", int32(n))
 				s.load.Payload = func(int64) []byte { return make([]byte, recordBytes) }
@@ -122,7 +122,7 @@ func (s *scenario) reassignTo(topic string, broker int32) {
 
 // With the default delays, the webhook gets an outage of the controller, and its end.
 func TestDeadBrokerIsReportedToTheWebhook(t *testing.T) {
-	rig.RunInBubble(t, func(t *testing.T) {
+	testcluster.RunInBubble(t, func(t *testing.T) {
 		s := startScenario(t, 3)
 		await := func(event string) {
 			testkit.Poll(t, time.Second, 5*time.Minute, func() error {

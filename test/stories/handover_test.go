@@ -1,6 +1,6 @@
 //go:build virtualclock
 
-package stories
+package scenario
 
 import (
 	"context"
@@ -29,7 +29,7 @@ const handoverTopic, handoverPartitions = "t", 8
 
 // handoverScenario is four brokers that are 10 ms apart, and a nearby producer with acks=1.
 type handoverScenario struct {
-	rig.Cluster
+	testcluster.Cluster
 	timeouts atomic.Int32 // warnings about handovers
 
 	mu      sync.Mutex
@@ -48,8 +48,8 @@ func (s *handoverScenario) Write(line []byte) (int, error) {
 func startHandoverScenario(t *testing.T, automaticElections bool, settings ...string) *handoverScenario {
 	s := &handoverScenario{acked: map[string]bool{}}
 	s.T = t
-	s.Cluster = rig.Start(t, 4, rig.Logs(s), rig.Topic(handoverTopic, handoverPartitions, "min.insync.replicas=2"),
-		rig.Set(append(settings, "auto.leader.rebalance.enable="+strconv.FormatBool(automaticElections))...))
+	s.Cluster = testcluster.Start(t, 4, testcluster.Logs(s), testcluster.Topic(handoverTopic, handoverPartitions, "min.insync.replicas=2"),
+		testcluster.Set(append(settings, "auto.leader.rebalance.enable="+strconv.FormatBool(automaticElections))...))
 	for _, b := range s.Brokers {
 		b.DelayTo(10*time.Millisecond, s.Brokers...)
 	}
@@ -60,7 +60,7 @@ func startHandoverScenario(t *testing.T, automaticElections bool, settings ...st
 func (s *handoverScenario) produceDuring(change func()) {
 	producer := s.NewClient(kgo.RequiredAcks(kgo.LeaderAck()), kgo.DisableIdempotentWrite(), kgo.RecordRetries(3))
 	stop := testkit.Run(s.T, func(ctx context.Context) error {
-		for i := 0; tick.Sleep(ctx.Done(), time.Millisecond); i++ {
+		for i := 0; timeutil.Sleep(ctx.Done(), time.Millisecond); i++ {
 			r := &kgo.Record{Topic: handoverTopic, Value: []byte(strconv.Itoa(i))}
 			r.Partition = int32(i % handoverPartitions)
 			sent := time.Now()
@@ -144,7 +144,7 @@ func TestPlannedLeaderChangesLoseNoRecordWithAcks1(t *testing.T) {
 			s.Brokers[1].Restart()
 		},
 		"drain": func(s *handoverScenario) {
-			_, err := private.Drain.Call(s.Ctx(), s.Client.SeedBrokers()[2], private.DrainRequest{Broker: 2})
+			_, err := kctlmsg.Drain.Call(s.Ctx(), s.Client.SeedBrokers()[2], kctlmsg.DrainRequest{Broker: 2})
 			s.Must(err)
 		},
 		"requested election": func(s *handoverScenario) {
@@ -163,8 +163,8 @@ func TestPlannedLeaderChangesLoseNoRecordWithAcks1(t *testing.T) {
 			s.reassign(func(r []int32) []int32 { return r[1:] })
 		},
 		"decommission": func(s *handoverScenario) {
-			request := private.DecommissionRequest{Broker: 4}
-			_, err := private.Decommission.Call(s.Ctx(), s.Client.SeedBrokers()[0], request)
+			request := kctlmsg.DecommissionRequest{Broker: 4}
+			_, err := kctlmsg.Decommission.Call(s.Ctx(), s.Client.SeedBrokers()[0], request)
 			s.Must(err)
 			s.AwaitPartitions(func(p kmsg.MetadataResponseTopicPartition) bool {
 				return !slices.Contains(p.Replicas, 4)
@@ -172,7 +172,7 @@ func TestPlannedLeaderChangesLoseNoRecordWithAcks1(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			rig.RunInBubble(t, func(t *testing.T) {
+			testcluster.RunInBubble(t, func(t *testing.T) {
 				s := startHandoverScenario(t, name == "automatic election")
 				before := s.partitions()
 				s.produceDuring(func() { change(s) })
@@ -227,7 +227,7 @@ func (s *handoverScenario) preferLastBroker(dropLeader bool) {
 func TestOptionalLeaderChangeIsPostponedForALaggingSuccessor(t *testing.T) {
 	for _, name := range []string{"requested election", "automatic election", "reassignment"} {
 		t.Run(name, func(t *testing.T) {
-			rig.RunInBubble(t, func(t *testing.T) {
+			testcluster.RunInBubble(t, func(t *testing.T) {
 				// Otherwise the slow links would soon make broker 4 ineligible.
 				s := startHandoverScenario(t, name == "automatic election", "karst.impaired.avoid.enable=false")
 				before := s.partitions()
@@ -280,13 +280,13 @@ func (s *handoverScenario) watchLeaders(before kadm.PartitionDetails, period tim
 
 // The limit and the warning apply once to all partitions.
 func TestDrainDoesNotWaitLongForALaggingSuccessor(t *testing.T) {
-	rig.RunInBubble(t, func(t *testing.T) {
+	testcluster.RunInBubble(t, func(t *testing.T) {
 		s := startHandoverScenario(t, false)
 		s.preferLastBroker(false)
 		s.produceDuring(func() {
 			s.lagLastBroker()
 			began := time.Now()
-			_, err := private.Drain.Call(s.Ctx(), s.Client.SeedBrokers()[0], private.DrainRequest{Broker: 2})
+			_, err := kctlmsg.Drain.Call(s.Ctx(), s.Client.SeedBrokers()[0], kctlmsg.DrainRequest{Broker: 2})
 			s.Must(err)
 			if took := time.Since(began); took < replication.HandoverWait || took > replication.HandoverWait*5/4 {
 				t.Errorf("the drain took %s", took)
@@ -301,8 +301,8 @@ func TestDrainDoesNotWaitLongForALaggingSuccessor(t *testing.T) {
 }
 
 func TestLeaderBalancingDoesNotPauseBetweenRounds(t *testing.T) {
-	rig.RunInBubble(t, func(t *testing.T) {
-		s := &handoverScenario{Cluster: rig.Start(t, 3, rig.Topic(handoverTopic, 600))} // two rounds
+	testcluster.RunInBubble(t, func(t *testing.T) {
+		s := &handoverScenario{Cluster: testcluster.Start(t, 3, testcluster.Topic(handoverTopic, 600))} // two rounds
 		s.reassign(rotated)
 		moved := func() (n int) {
 			for _, p := range s.partitions() {

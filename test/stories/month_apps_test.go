@@ -1,6 +1,6 @@
 //go:build virtualclock
 
-package stories
+package scenario
 
 import (
 	"errors"

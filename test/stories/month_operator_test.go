@@ -1,6 +1,6 @@
 //go:build virtualclock
 
-package stories
+package scenario
 
 import (
 	"context"
@@ -47,7 +47,7 @@ func (m *month) trims() {
 }
 
 // nearlyFullDisk makes a disk of 20 GiB, which other files fill almost up to the first warning.
-func nearlyFullDisk(b *rig.Broker) {
+func nearlyFullDisk(b *testcluster.Broker) {
 	const percent = 20 << 30 / 100
 	b.Disk.SetExternalUsage(83 * percent)
 	b.Disk.SetCapacity(17 * percent)
@@ -77,7 +77,7 @@ func (m *month) planBrokerEvents() {
 
 // takeDown stops a broker and starts it again. Meanwhile the clients work, and its followers show
 // what they hold.
-func (m *month) takeDown(b *rig.Broker, maintain func()) {
+func (m *month) takeDown(b *testcluster.Broker, maintain func()) {
 	m.underLoad(b.Stop)
 	m.retentionModel.checkAll()
 	maintain()
@@ -91,7 +91,7 @@ func (m *month) awaitLeaders() {
 // underLoad keeps writing while the operator waits for a step.
 func (m *month) underLoad(step func()) {
 	defer testkit.Run(m.T, func(ctx context.Context) (err error) {
-		for more := true; more && err == nil; more = tick.Sleep(ctx.Done(), time.Second) {
+		for more := true; more && err == nil; more = timeutil.Sleep(ctx.Done(), time.Second) {
 			err = m.tryWrite("orders", "prices", "jobs")
 		}
 		return err

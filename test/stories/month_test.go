@@ -1,6 +1,6 @@
 //go:build virtualclock
 
-package stories
+package scenario
 
 import (
 	"cmp"
@@ -31,7 +31,7 @@ const (
 	metadataAge = 20 * time.Second
 )
 
-var shortCleanupIntervals = rig.Set("log.retention.check.interval.ms=20000", "offsets.retention.check.interval.ms=20000")
+var shortCleanupIntervals = testcluster.Set("log.retention.check.interval.ms=20000", "offsets.retention.check.interval.ms=20000")
 
 type month struct {
 	*scenario
@@ -112,7 +112,7 @@ func (m *month) trackCommitGaps(group string) (committed func()) {
 		gap := m.Wall().Sub(cmp.Or(fromWall, m.Wall()))
 		if gap > 2*longest {
 			noticed := m.Wall().Add(day) // a later finding is about the next pause
-			matches := func(f ledger.Finding) bool { return f.Group == group && f.Since.Before(noticed) }
+			matches := func(f alertstate.Finding) bool { return f.Group == group && f.Since.Before(noticed) }
 			m.incidents = append(m.incidents,
 				&incident{name: "a long pause of " + group, matches: matches, from: from, to: time.Now()})
 		}

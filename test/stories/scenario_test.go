@@ -1,6 +1,6 @@
 //go:build virtualclock
 
-package stories
+package scenario
 
 import (
 	"encoding/json"
@@ -30,7 +30,7 @@ var (
 
 // scenario is a cluster with its webhook, and the history of its clients.
 type scenario struct {
-	rig.Cluster
+	testcluster.Cluster
 	load      *workload.Load
 	apps      []*app
 	incidents []*incident // of which the webhook may be told
@@ -42,14 +42,14 @@ type scenario struct {
 func eachSeed(t *testing.T, n uint64, runSeed func(*testing.T, *rand.Rand)) {
 	for seed := *first; seed < *first+n; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			rig.RunInBubble(t, func(t *testing.T) { runSeed(t, rand.New(rand.NewPCG(seed, 0))) })
+			testcluster.RunInBubble(t, func(t *testing.T) { runSeed(t, rand.New(rand.NewPCG(seed, 0))) })
 		})
 	}
 }
 
-func startScenario(t *testing.T, brokers int, opts ...rig.Option) *scenario {
+func startScenario(t *testing.T, brokers int, opts ...testcluster.Option) *scenario {
 	s := &scenario{}
-	s.Cluster = rig.Start(t, brokers, rig.Webhook(s), rig.Logs(brokerLog{t}), rig.Combine(opts...))
+	s.Cluster = testcluster.Start(t, brokers, testcluster.Webhook(s), testcluster.Logs(brokerLog{t}), testcluster.Combine(opts...))
 	s.load = workload.New(t, s.Addresses(), append(s.DialOptions(), kgo.MetadataMinAge(250*time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 250 * time.Millisecond }))...)
 	return s
@@ -69,7 +69,7 @@ func (l brokerLog) Write(line []byte) (int, error) {
 
 // ServeHTTP is the webhook.
 func (s *scenario) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	var m ledger.Message
+	var m alertstate.Message
 	if err := json.NewDecoder(r.Body).Decode(&m); err != nil { // its sender may have been killed
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
@@ -96,7 +96,7 @@ func (s *scenario) logf(format string, args ...any) {
 func (s *scenario) create(topic string, partitions int32, pairs ...string) {
 	s.T.Helper()
 	configs := map[string]*string{}
-	for name, value := range rig.ParseSettings(pairs...) {
+	for name, value := range testcluster.ParseSettings(pairs...) {
 		configs[name] = &value
 	}
 	_, err := s.Admin.CreateTopic(s.Ctx(), partitions, -1, configs, topic)

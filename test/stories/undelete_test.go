@@ -1,6 +1,6 @@
 //go:build virtualclock
 
-package stories
+package scenario
 
 import (
 	"fmt"
@@ -24,7 +24,7 @@ const (
 	undeletePartitions = 3
 )
 
-var fullDisk = brokerFault{"has a full disk", func(_ *scenario, b *rig.Broker) func() {
+var fullDisk = brokerFault{"has a full disk", func(_ *scenario, b *testcluster.Broker) func() {
 	b.Disk.SetCapacity(1)
 	return func() { nearlyFullDisk(b) }
 }}
@@ -33,7 +33,7 @@ var fullDisk = brokerFault{"has a full disk", func(_ *scenario, b *rig.Broker) f
 // deletion and another one during each restore.
 func TestUndeleteSurvivesFaults(t *testing.T) {
 	eachSeed(t, max(1, *faults/4), func(t *testing.T, rng *rand.Rand) {
-		s := startScenario(t, 3, rig.Set("offsets.topic.num.partitions=3", "log.cleaner.backoff.ms=500"))
+		s := startScenario(t, 3, testcluster.Set("offsets.topic.num.partitions=3", "log.cleaner.backoff.ms=500"))
 		s.create(undeleteTopic, undeletePartitions, "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0")
 		injectFault := func(within time.Duration) {
 			choices := append(slices.Clone(brokerFaults), fullDisk)

@@ -1,6 +1,6 @@
 //go:build virtualclock
 
-package stories
+package scenario
 
 import (
 	"slices"
@@ -17,7 +17,7 @@ const resolvesWithin = 5 * time.Minute
 // become critical.
 type incident struct {
 	name             string
-	matches          func(ledger.Finding) bool
+	matches          func(alertstate.Finding) bool
 	from, to         time.Time     // of the trouble, on the clock that does not leap
 	firesWithin      time.Duration // from its beginning to the message; 0: it need not be told
 	extraResolveTime time.Duration // how much later than others it may end
@@ -28,32 +28,32 @@ type incident struct {
 
 // webhookMessage is a message with the time of its arrival.
 type webhookMessage struct {
-	ledger.Message
+	alertstate.Message
 	at time.Time
 }
 
-func ofGroup(name string) func(ledger.Finding) bool {
-	return func(f ledger.Finding) bool { return f.Group == name }
+func ofGroup(name string) func(alertstate.Finding) bool {
+	return func(f alertstate.Finding) bool { return f.Group == name }
 }
 
-func withID(ids ...string) func(ledger.Finding) bool {
-	return func(f ledger.Finding) bool { return slices.Contains(ids, f.ID) }
+func withID(ids ...string) func(alertstate.Finding) bool {
+	return func(f alertstate.Finding) bool { return slices.Contains(ids, f.ID) }
 }
 
 func (in *incident) deadline() time.Time { return in.to.Add(resolvesWithin + in.extraResolveTime) }
 
 // accept reports whether a finding of a message is one that the incident still calls for.
-func (in *incident) accept(p webhookMessage, f ledger.Finding) bool {
+func (in *incident) accept(p webhookMessage, f alertstate.Finding) bool {
 	switch {
 	case !in.matches(f) || p.at.Before(in.from) || p.at.After(in.deadline()):
 		return false
 	case p.ID == in.began || p.ID == in.ended: // a repeated delivery, or the same on several brokers
 	case in.ended != "":
 		return false
-	case p.Event == ledger.Resolved && in.began != "" && !p.at.Before(in.to):
+	case p.Event == alertstate.Resolved && in.began != "" && !p.at.Before(in.to):
 		in.ended = p.ID
-	case p.Event == ledger.Fired && in.began == "" && (in.firesWithin == 0 || p.at.Sub(in.from) <= in.firesWithin),
-		p.Event == ledger.Fired && in.severity == health.Warning && f.Severity == health.Critical:
+	case p.Event == alertstate.Fired && in.began == "" && (in.firesWithin == 0 || p.at.Sub(in.from) <= in.firesWithin),
+		p.Event == alertstate.Fired && in.severity == health.Warning && f.Severity == health.Critical:
 		in.began, in.severity = p.ID, f.Severity
 	default:
 		return false

@@ -117,7 +117,7 @@ func (c *client) call(ctx context.Context, about destination, req kmsg.Request) 
 				c.responsible[about] = 0
 			}
 		}
-		tick.Sleep(ctx.Done(), backoff)
+		timeutil.Sleep(ctx.Done(), backoff)
 	}
 	return nil, ctx.Err()
 }
@@ -128,7 +128,7 @@ func (c *client) attempt(ctx context.Context, about destination, req kmsg.Reques
 	asked, other := c.responsible[about], 0
 	var looking sync.WaitGroup
 	looking.Go(func() {
-		for tick.Sleep(ctx.Done(), lookupInterval) {
+		for timeutil.Sleep(ctx.Done(), lookupInterval) {
 			if id := c.lookUp(ctx, about); id > 0 && id != asked {
 				other = id
 				cancel()

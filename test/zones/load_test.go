@@ -74,7 +74,7 @@ func (l *load) repeat(c *client, into *timeline, op operation) {
 	ctx := l.t.Context()
 	l.running.Go(func() {
 		defer c.close()
-		for tick.Sleep(l.ending, opInterval*4/5+rand.N(opInterval*2/5)) {
+		for timeutil.Sleep(l.ending, opInterval*4/5+rand.N(opInterval*2/5)) {
 			began := time.Now()
 			broker, err := op(ctx, c)
 			switch {

@@ -134,7 +134,7 @@ func (c *Coordinator) completeAll(ctx context.Context) {
 // true if markers are still missing. It uses only an image at least as new as this broker's term. A
 // deposed coordinator is fenced by a partition's coordinator epoch or by the revision.
 func (c *Coordinator) complete(ctx context.Context, w *completion) (park bool) {
-	backoff := tick.Backoff{First: initialRetryBackoff, Max: maxRetryBackoff}
+	backoff := timeutil.Backoff{First: initialRetryBackoff, Max: maxRetryBackoff}
 	var passing sync.WaitGroup
 	defer passing.Wait()
 	for n := 0; c.checkIsCoordinator(ctx) == nil; n++ {
@@ -159,7 +159,7 @@ func (c *Coordinator) complete(ctx context.Context, w *completion) (park bool) {
 		if w.attempts--; w.attempts == 0 || leaderless(im, w.missing) {
 			return true
 		}
-		if !tick.Sleep(ctx.Done(), backoff.Delay(n)) {
+		if !timeutil.Sleep(ctx.Done(), backoff.Delay(n)) {
 			return false
 		}
 	}
@@ -229,7 +229,7 @@ func (c *Coordinator) contextUntilLeaderChange(ctx context.Context, timeout time
 			if !leadersUnchanged(c.o.Quorum.Image(), byBroker) {
 				cancel()
 			}
-			tick.Sleep(ctx.Done(), leaderCheckInterval)
+			timeutil.Sleep(ctx.Done(), leaderCheckInterval)
 		}
 	})
 	return ctx, func() {

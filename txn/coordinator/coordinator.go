@@ -90,7 +90,7 @@ type Options struct {
 	// IdleBytes is memory.Budget.ProducerStateBytes. 0: nothing is dropped early.
 	IdleBytes int64
 	Logger    *slog.Logger
-	Failures  *failing.Tracker
+	Failures  *taskhealth.Tracker
 	Registry  prometheus.Registerer // nil: metrics are not registered
 }
 

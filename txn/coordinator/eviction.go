@@ -41,7 +41,7 @@ type evictor struct {
 type evictionState struct {
 	capacity  int
 	notBefore time.Duration // of the next search
-	reported  failing.Task
+	reported  taskhealth.Task
 }
 
 // admitID returns nil once an id exists or may be created.
@@ -54,7 +54,7 @@ func (c *Coordinator) admitID(ctx context.Context, id string, until time.Time) e
 		_, known := im.Txn(id)
 		count := int64(im.TxnCount())
 		if !known && count >= c.eviction.evictAt.Load() {
-			tick.Wake(c.eviction.wake)
+			timeutil.Wake(c.eviction.wake)
 		}
 		if known || count < c.eviction.blockAt.Load() {
 			return nil
@@ -149,7 +149,7 @@ func (c *Coordinator) evictIdleIDs(ctx context.Context) {
 		outcome = fmt.Sprintf("no id can be evicted yet, and new ids will be rejected at the hard limit of %d",
 			metadata.MaxTxns)
 	}
-	c.reportEviction(s, failing.Task{Kind: failing.TxnIDs, Name: prefix + "*"}, fmt.Errorf(
+	c.reportEviction(s, taskhealth.Task{Kind: taskhealth.TxnIDs, Name: prefix + "*"}, fmt.Errorf(
 		"the cluster has %d transactional ids, but the %s memory budget holds only %d, and this prefix is the most "+
 			"common; %s",
 		count, humanize.Size(c.o.IdleBytes), s.capacity, outcome))
@@ -163,12 +163,12 @@ func (c *Coordinator) setIDThresholds(ids, capacity int) {
 	c.broadcast(&c.mu.dropped)
 }
 
-func (c *Coordinator) reportEviction(s *evictionState, work failing.Task, why error) {
+func (c *Coordinator) reportEviction(s *evictionState, work taskhealth.Task, why error) {
 	work.Expiry = evictionFindingTTL
 	if work != s.reported {
 		c.o.Failures.Report(s.reported, nil)
 		msg := "transactional ids exceed their memory budget; the name field shows their most common prefix"
-		if work.Kind == failing.Producers {
+		if work.Kind == taskhealth.Producers {
 			msg = "producer state exceeds its memory budget; the name field shows the topic with the most producers"
 		}
 		c.o.Logger.Warn(msg, "of", work.Kind, "name", work.Name, "why", why)
@@ -180,6 +180,6 @@ func (c *Coordinator) reportEviction(s *evictionState, work failing.Task, why er
 func (c *Coordinator) resolveEvictionFinding(s *evictionState, count int) {
 	if count < s.capacity-s.capacity/4 {
 		c.o.Failures.Report(s.reported, nil)
-		s.reported = failing.Task{}
+		s.reported = taskhealth.Task{}
 	}
 }

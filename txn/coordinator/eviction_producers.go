@@ -47,7 +47,7 @@ func (c *Coordinator) evictIdleProducers(ctx context.Context) {
 	// Many producers that all write are no fault, unless a log nears the bound at which it drops those too.
 	if dropped > 0 || most > txn.EvictionTarget(max(capacity, commitlog.DefaultMaxProducers)) {
 		s.capacity = min(capacity, count-dropped)
-		c.reportEviction(s, failing.Task{Kind: failing.Producers, Topic: topic, Name: topic}, fmt.Errorf(
+		c.reportEviction(s, taskhealth.Task{Kind: taskhealth.Producers, Topic: topic, Name: topic}, fmt.Errorf(
 			"the broker tracks %d producers in total, and this topic has the most; the limit is %d per broker "+
 				"and %d per partition",
 			count, capacity, min(capacity, producerCapacityPerLog)))

@@ -21,7 +21,7 @@ import (
 
 func TestIdleProducersAreEvicted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, failures := newFakeMetadataLog(t), failing.NewTracker()
+		l, failures := newFakeMetadataLog(t), taskhealth.NewTracker()
 		_, s := l.join(1, func(o *Options) { o.IdleBytes, o.Failures = 80*producer.BytesPerProducer, failures })
 		s.lead(1)
 		at := l.topic("t", 1)
@@ -43,7 +43,7 @@ func TestIdleProducersAreEvicted(t *testing.T) {
 		if all, _ := p.Producers(); len(all) != 70 || all[0].ID != 30 {
 			t.Errorf("%d producers are left, from %d", len(all), all[0].ID)
 		}
-		if told := failures.Failures(); len(told) != 1 || told[0].Kind != failing.Producers || told[0].Topic != "t" {
+		if told := failures.Failures(); len(told) != 1 || told[0].Kind != taskhealth.Producers || told[0].Topic != "t" {
 			t.Errorf("told: %v", told)
 		}
 	})

@@ -10,18 +10,18 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// workWithFailoverGrace returns the failing.Task for a job that fails during every failover, and
+// workWithFailoverGrace returns the taskhealth.Task for a job that fails during every failover, and
 // that another broker may take over.
-func workWithFailoverGrace(part failing.Kind, owner failing.Owner) failing.Task {
-	return failing.Task{Kind: part, Owner: owner, Grace: failing.FailoverGrace, Expiry: failing.RetryExpiry}
+func workWithFailoverGrace(part taskhealth.Kind, owner taskhealth.Owner) taskhealth.Task {
+	return taskhealth.Task{Kind: part, Owner: owner, Grace: taskhealth.FailoverGrace, Expiry: taskhealth.RetryExpiry}
 }
 
-// controllerRole is a failing.Owner that lasts while this broker is the coordinator.
+// controllerRole is a taskhealth.Owner that lasts while this broker is the coordinator.
 type controllerRole struct{ c *Coordinator }
 
 func (r controllerRole) Ended() bool { return !r.c.o.Quorum.IsLeader() }
 
-// incompleteTxn is a failing.Owner that lasts while this broker has to complete a prepared
+// incompleteTxn is a taskhealth.Owner that lasts while this broker has to complete a prepared
 // transaction.
 type incompleteTxn struct {
 	controllerRole
@@ -41,20 +41,20 @@ func (c *Coordinator) reportProposal(err error) {
 	if errors.As(err, new(*metadata.TxnConflictError)) {
 		err = nil
 	}
-	c.o.Failures.Report(workWithFailoverGrace(failing.TxnCoordinator, controllerRole{c}), err)
+	c.o.Failures.Report(workWithFailoverGrace(taskhealth.TxnCoordinator, controllerRole{c}), err)
 }
 
 // reportMissingMarker records that a transaction cannot be completed, because a leader has not
 // written its marker. A leaderless partition is not recorded here, because a separate health check
 // reports it.
 func (c *Coordinator) reportMissingMarker(im *metadata.Image, t *metadata.Txn, at metadata.TxnPartition, err error) {
-	work := workWithFailoverGrace(failing.TxnCoordinator, incompleteTxn{controllerRole{c}, t.ID, t.Revision})
+	work := workWithFailoverGrace(taskhealth.TxnCoordinator, incompleteTxn{controllerRole{c}, t.ID, t.Revision})
 	work.Topic, _ = partitionOf(im, at)
 	work.Partition = at.Partition
 	c.o.Failures.Report(work, fmt.Errorf("the partition leader has not confirmed the commit or abort: %w", err))
 }
 
-// leadership is a failing.Owner that lasts while this broker leads a partition in one epoch.
+// leadership is a taskhealth.Owner that lasts while this broker leads a partition in one epoch.
 type leadership struct {
 	p     *replica.Partition
 	epoch metadata.LeaderEpoch
@@ -72,7 +72,7 @@ func (m *markerWriter) reportWrite(p *replica.Partition, err error) {
 		err = nil
 	}
 	_, epoch := p.Leader()
-	work := workWithFailoverGrace(failing.TxnMarkers, leadership{p, epoch})
+	work := workWithFailoverGrace(taskhealth.TxnMarkers, leadership{p, epoch})
 	work.Topic, work.Partition = p.Topic(), p.Index()
 	m.failures.Report(work, err)
 }

@@ -34,10 +34,10 @@ type fakeBroker struct {
 	log    *fakeMetadataLog
 	id     metadata.BrokerID
 	set    *replica.Set
-	deltas logkit.Updates
+	deltas replicatest.Updates
 
-	behind bool            // its partitions stand still; guarded by the log's mutex, as late is
-	late   []logkit.Update // for them
+	behind bool                 // its partitions stand still; guarded by the log's mutex, as late is
+	late   []replicatest.Update // for them
 
 	mu struct {
 		sync.Mutex
@@ -208,14 +208,14 @@ func (l *fakeMetadataLog) applyLocked(index uint64, c metadata.Command) error {
 	im, delta, err := l.mu.image.Apply(index, c)
 	l.mu.image = im
 	for _, s := range l.mu.fakeBrokers {
-		s.late = append(s.late, logkit.Update{Image: im, Delta: delta})
+		s.late = append(s.late, replicatest.Update{Image: im, Delta: delta})
 		l.deliverUpdatesLocked(s)
 		s.change(func() {
 			if !s.mu.stale {
 				s.mu.seen = im
 			}
 		})
-		s.deltas <- logkit.Update{Image: im, Delta: delta}
+		s.deltas <- replicatest.Update{Image: im, Delta: delta}
 	}
 	return err
 }
@@ -308,12 +308,12 @@ func (l *fakeMetadataLog) decide(id string) {
 // join makes a coordinator on a broker that is no leader yet. Run it inside a bubble.
 func (l *fakeMetadataLog) join(id metadata.BrokerID, with func(*Options)) (*Coordinator, *fakeBroker) {
 	l.t.Helper()
-	dirs := logkit.OpenDirs(l.t, storage.DirsOptions{
+	dirs := replicatest.OpenDirs(l.t, storage.DirsOptions{
 		NodeID:   int32(id),
 		OnSynced: func(*commitlog.Log, int64) {},
 	})
-	set := replica.NewSet(replica.Options{BrokerID: id, Dirs: dirs, Static: logkit.CacheDurabilitySettings()})
-	s := &fakeBroker{log: l, id: id, deltas: make(logkit.Updates, 100_000), set: set}
+	set := replica.NewSet(replica.Options{BrokerID: id, Dirs: dirs, Static: replicatest.CacheDurabilitySettings()})
+	s := &fakeBroker{log: l, id: id, deltas: make(replicatest.Updates, 100_000), set: set}
 	o := Options{
 		BrokerID: id, Quorum: s, Set: s.set, IDs: s, Peers: s, Subscribe: func() replica.Subscription { return s.deltas },
 		Rules: txn.Rules{Expiry: time.Hour},

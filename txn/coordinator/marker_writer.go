@@ -45,7 +45,7 @@ type markerWriter struct {
 	wall     func() time.Time
 	quorum   Quorum
 	logger   *slog.Logger
-	failures *failing.Tracker
+	failures *taskhealth.Tracker
 	metrics  *metrics
 
 	orphanedAtStartup map[openTxn]bool // see txn.ProducerView.DetectOrphanedTxn; only DetectMetadataRollback changes it

@@ -111,7 +111,7 @@ func (c *Coordinator) maintainUnsyncedOutcomes(ctx context.Context) {
 		began, unsyncedTxns := time.Now(), metadata.UnsyncedTxnsOf(c.o.Set.Image())
 		c.metrics.unsyncedIDs.Set(float64(unsyncedTxns.Len()))
 		lost, releases := releaser.RunPass(unsyncedTxns, &c.marker)
-		delay := max(min(releaseBackoffFactor*time.Since(began), maxReleaseBackoff), tick.UntilTick(time.Now(), releaseInterval))
+		delay := max(min(releaseBackoffFactor*time.Since(began), maxReleaseBackoff), timeutil.UntilTick(time.Now(), releaseInterval))
 		if len(lost) > 0 && c.awaitLatestMetadata(ctx) == nil {
 			c.marker.rewriteLostMarkers(lost)
 		}
@@ -125,7 +125,7 @@ func (c *Coordinator) maintainUnsyncedOutcomes(ctx context.Context) {
 			case <-ctx.Done():
 			}
 		}
-		if !tick.Sleep(ctx.Done(), delay) {
+		if !timeutil.Sleep(ctx.Done(), delay) {
 			return
 		}
 	}

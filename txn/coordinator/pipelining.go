@@ -34,7 +34,7 @@ func (c *Coordinator) proposeCompletion(ctx context.Context, t *metadata.Txn, ru
 	if failpoint.Paused(failpoint.BeforeComplete, t.ID) {
 		return
 	}
-	tick.SleepOrWake(ctx.Done(), run.awaited, nextTxnWait)
+	timeutil.SleepOrWake(ctx.Done(), run.awaited, nextTxnWait)
 	c.mu.Lock()
 	next := run.next
 	run.proposed = true
@@ -69,7 +69,7 @@ func (c *Coordinator) addWithCompletion(ctx context.Context, id string, q txn.Ad
 	if run == nil {
 		return false
 	}
-	tick.Wake(run.awaited)
+	timeutil.Wake(run.awaited)
 	limit := time.NewTimer(time.Until(until))
 	defer limit.Stop()
 	select {
@@ -106,7 +106,7 @@ func (c *Coordinator) hurryCompletion(id string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if run := c.mu.working[id]; run != nil {
-		tick.Wake(run.awaited)
+		timeutil.Wake(run.awaited)
 	}
 }
 

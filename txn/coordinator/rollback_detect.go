@@ -83,7 +83,7 @@ func (c *Coordinator) fenceRolledBackIDs(ctx context.Context, ahead map[string][
 		if known && (!o.Commit || !aborted) {
 			continue
 		}
-		if err := c.reportUncertainAbort(logs[0], o.Txn.ProducerID, mark.UnknownOffset); err != nil {
+		if err := c.reportUncertainAbort(logs[0], o.Txn.ProducerID, incomplete.UnknownOffset); err != nil {
 			c.o.Logger.Error("failed to record possible data loss: a transaction was aborted although its producer "+
 				"may have committed it; kctl doctor may not report this loss", "txn", id, "err", err)
 		}
@@ -119,7 +119,7 @@ func (c *Coordinator) finishFencing(ctx context.Context) {
 		if done || ctx.Err() != nil {
 			return
 		}
-		tick.SleepOrWake(ctx.Done(), changed, orphanScanInterval)
+		timeutil.SleepOrWake(ctx.Done(), changed, orphanScanInterval)
 	}
 }
 

@@ -93,7 +93,7 @@ func (c *Coordinator) endOrphanedTxns(ctx context.Context) {
 		return
 	}
 	var since map[openTxn]time.Duration
-	for delay := releaseInterval; tick.Sleep(ctx.Done(), delay); {
+	for delay := releaseInterval; timeutil.Sleep(ctx.Done(), delay); {
 		since = c.recoverOutcomes(ctx, c.orphanedTxns(), since)
 		delay = min(delay+delay/8, maxOrphanScanInterval)
 		if len(since) > 0 {
@@ -179,7 +179,7 @@ func (c *Coordinator) endOrphanedTxn(f orphanedTxn, d metadata.TxnDecision, know
 }
 
 func (c *Coordinator) reportUncertainAbort(l replica.LocalLog, producerID, first int64) error {
-	return c.o.Set.ReportAbortedTxnLoss(l, mark.Range{From: first, To: l.End()}, fmt.Sprintf("a transaction of producer %d was "+
+	return c.o.Set.ReportAbortedTxnLoss(l, incomplete.Range{From: first, To: l.End()}, fmt.Sprintf("a transaction of producer %d was "+
 		"aborted, because the restored metadata does not record whether it was committed", producerID))
 }
 

@@ -21,14 +21,14 @@ const (
 
 // sweep periodically completes orphaned and parked transactions, and aborts timed-out ones.
 func (c *Coordinator) sweep(ctx context.Context) {
-	sweepTimer, abort := time.NewTimer(tick.UntilTick(time.Now(), sweepInterval)), time.NewTicker(c.o.AbortInterval)
+	sweepTimer, abort := time.NewTimer(timeutil.UntilTick(time.Now(), sweepInterval)), time.NewTicker(c.o.AbortInterval)
 	defer sweepTimer.Stop()
 	defer abort.Stop()
 	var clock txn.TimeoutTracker
 	for {
 		select {
 		case <-sweepTimer.C:
-			sweepTimer.Reset(tick.UntilTick(time.Now(), sweepInterval))
+			sweepTimer.Reset(timeutil.UntilTick(time.Now(), sweepInterval))
 			c.pruneParked()
 			if !c.o.Quorum.IsLeader() {
 				clock = txn.TimeoutTracker{} // timeouts restart in the next term
@@ -71,7 +71,7 @@ func (c *Coordinator) pruneParked() {
 // expireTxnIDs periodically removes all unused transactional ids. It runs in a goroutine of its
 // own, because removing a million ids takes a while.
 func (c *Coordinator) expireTxnIDs(ctx context.Context) {
-	for tick.Sleep(ctx.Done(), c.o.ExpireInterval) {
+	for timeutil.Sleep(ctx.Done(), c.o.ExpireInterval) {
 		if c.checkIsCoordinator(ctx) == nil {
 			rules := c.o.Rules
 			if c.o.Expiry != nil {

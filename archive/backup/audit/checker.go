@@ -1,4 +1,4 @@
-// Package audit finds the objects that the cluster or its backups need and that the object store
+// Package repair finds the objects that the cluster or its backups need and that the object store
 // has lost, and has them stored again. It runs on the controller.
 //
 // A listing shows what is missing or has another size. Only a read shows a changed byte, so
@@ -9,7 +9,7 @@
 //
 // A lost catalog is rebuilt from the pieces, and a lost piece is uploaded again by a replica. Both
 // keep their names where they can, which mends the existing backups too.
-package audit
+package repair
 
 import (
 	"context"
@@ -40,11 +40,11 @@ var errNotReady = errors.New("the cluster does not own the object store yet, or 
 
 // Options configures an Checker.
 type Options struct {
-	Store objects.Store
+	Store objstore.Store
 	// Image returns a metadata image with all changes committed before the call. It fails if this
 	// broker is no longer the controller.
 	Image func(context.Context) (*metadata.Image, error)
-	Scan  func(context.Context) (points.Listing, error)
+	Scan  func(context.Context) (backupstore.Listing, error)
 	// Repair has a broker carry out m, and returns the pieces that it has stored under their own names.
 	Repair       func(_ context.Context, to metadata.BrokerID, m archive.RepairRequest) ([]metadata.ObjectName, error)
 	Compacted    func(im *metadata.Image, topic string) bool
@@ -108,7 +108,7 @@ func New(o Options) *Checker {
 // Run makes the passes that are asked for, one at a time, until ctx ends. After a pass that has
 // failed or left something lost, it makes further ones by itself.
 func (a *Checker) Run(ctx context.Context) {
-	backoff := tick.Backoff{First: a.o.RetryBackoff, Max: maxBackoffFactor * a.o.RetryBackoff}
+	backoff := timeutil.Backoff{First: a.o.RetryBackoff, Max: maxBackoffFactor * a.o.RetryBackoff}
 	var again <-chan time.Time
 	for retries := 0; ; {
 		select {
@@ -137,7 +137,7 @@ func (a *Checker) Request(depth Depth) <-chan struct{} {
 	defer a.mu.Unlock()
 	q := a.nextLocked()
 	q.depth = max(q.depth, depth)
-	tick.Wake(a.wake)
+	timeutil.Wake(a.wake)
 	return q.done
 }
 
@@ -147,7 +147,7 @@ func (a *Checker) Invalidate() {
 	defer a.mu.Unlock()
 	q := a.nextLocked()
 	q.depth, q.invalidates = max(q.depth, DepthListing), true
-	tick.Wake(a.wake)
+	timeutil.Wake(a.wake)
 }
 
 // ReportLost reports objects that somebody has found missing or damaged, in a backup or, if that is
@@ -165,7 +165,7 @@ func (a *Checker) ReportLost(backup metadata.ObjectName, keys []archive.Key) {
 	for _, k := range newKeys[:min(len(newKeys), max(0, maxSuspects-len(q.suspects)))] {
 		q.suspects[k], q.backups[backup], q.invalidates = true, true, true
 	}
-	tick.Wake(a.wake)
+	timeutil.Wake(a.wake)
 }
 
 func (a *Checker) nextLocked() *request {

@@ -1,4 +1,4 @@
-package audit
+package repair
 
 import (
 	"context"
@@ -29,7 +29,7 @@ var id = metadata.PartitionID{Topic: uuid.UUID{1}}
 type fixture struct {
 	*Checker
 	t           *testing.T
-	store       *objectstest.Memory
+	store       *objstoretest.Memory
 	im          atomic.Pointer[metadata.Image]
 	random      uint64
 	dataObjects []archive.DataObject
@@ -39,7 +39,7 @@ type fixture struct {
 
 func withFixture(t *testing.T, test func(*fixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		r := &fixture{t: t, store: objectstest.NewMemory(), disk: map[string][]byte{}, stop: func() {}}
+		r := &fixture{t: t, store: objstoretest.NewMemory(), disk: map[string][]byte{}, stop: func() {}}
 		r.im.Store(metadata.Empty())
 		r.apply(metadata.SetClusterID{ID: uuid.UUID{7}})
 		for _, broker := range []metadata.BrokerID{1, 2} {
@@ -60,7 +60,7 @@ func (r *fixture) elect() {
 	r.Checker = New(Options{
 		Store: r.store, Repair: r.repair, Now: time.Now, RetryBackoff: time.Second, Logger: slog.New(slog.DiscardHandler),
 		Image:     func(context.Context) (*metadata.Image, error) { return r.im.Load(), nil },
-		Scan:      func(ctx context.Context) (points.Listing, error) { return points.Scan(ctx, r.store) },
+		Scan:      func(ctx context.Context) (backupstore.Listing, error) { return backupstore.Scan(ctx, r.store) },
 		Compacted: func(*metadata.Image, string) bool { return false }, OnRepaired: func(int) {},
 	})
 	ctx, cancel := context.WithCancel(r.t.Context())
@@ -74,7 +74,7 @@ func (r *fixture) elect() {
 
 func (r *fixture) repair(_ context.Context, to metadata.BrokerID, m archive.RepairRequest) (repaired []metadata.ObjectName, _ error) {
 	if to == 1 {
-		return nil, objectstest.ErrUnavailable
+		return nil, objstoretest.ErrUnavailable
 	}
 	for _, name := range m.DataObjects {
 		if key := archive.DataObjectKey(id, name); r.disk[key] != nil {
@@ -152,17 +152,17 @@ func (r *fixture) flip(key string, at int) {
 	r.store.SetRaw(key, object)
 }
 
-func (r *fixture) status() (s private.BackupStatus) {
+func (r *fixture) status() (s kctlmsg.BackupStatus) {
 	r.FillStatus(r.im.Load(), &s)
 	return s
 }
 
-func (r *fixture) runCheck(depth Depth) private.BackupStatus {
+func (r *fixture) runCheck(depth Depth) kctlmsg.BackupStatus {
 	<-r.Request(depth)
 	return r.status()
 }
 
-func (r *fixture) wantLost(s private.BackupStatus, offsets string) {
+func (r *fixture) wantLost(s kctlmsg.BackupStatus, offsets string) {
 	r.t.Helper()
 	if s.LostPartitions != 1 || !strings.HasPrefix(s.Lost[0].Text, "t-0 is missing offsets "+offsets+":") {
 		r.t.Fatalf("the status is %+v, want the offsets %s", s, offsets)
@@ -211,7 +211,7 @@ func TestReportedCorruptionSurvivesControllerChange(t *testing.T) {
 		object := r.store.Raw(key)
 		r.flip(key, 30)
 		hold := make(chan struct{})
-		r.store.SetFault(objectstest.Fault{Hold: hold})
+		r.store.SetFault(objstoretest.Fault{Hold: hold})
 		r.ReportLost(metadata.ObjectName{}, []archive.Key{r.key(7), r.key(8)})
 		if s := r.status(); s.LastGoodMs != -1 {
 			t.Errorf("before the report is looked at, the status is %+v", s)
@@ -240,12 +240,12 @@ func TestCheckOfIntactStoreMakesFewRequests(t *testing.T) {
 		r.upload(20 * sampleObjects)
 		r.backUp()
 		r.runCheck(DepthListing)
-		gets, lists := r.store.Requests(objects.Get), r.store.Requests(objects.List)
+		gets, lists := r.store.Requests(objstore.Get), r.store.Requests(objstore.List)
 		r.runCheck(DepthListing)
 		time.Sleep(24 * time.Hour)
-		gets, lists = r.store.Requests(objects.Get)-gets, r.store.Requests(objects.List)-lists
-		if gets < sampleObjects || gets > sampleObjects+4 || lists != 2 || r.store.Requests(objects.Put) > 0 {
-			t.Errorf("%d GETs, %d listings and %d PUTs", gets, lists, r.store.Requests(objects.Put))
+		gets, lists = r.store.Requests(objstore.Get)-gets, r.store.Requests(objstore.List)-lists
+		if gets < sampleObjects || gets > sampleObjects+4 || lists != 2 || r.store.Requests(objstore.Put) > 0 {
+			t.Errorf("%d GETs, %d listings and %d PUTs", gets, lists, r.store.Requests(objstore.Put))
 		}
 	})
 }
@@ -259,7 +259,7 @@ func TestCatalogLostWithADataObjectIsRebuiltWithPlaceholder(t *testing.T) {
 		r.elect()
 		r.wantLost(r.runCheck(DepthListing), "2 to 3")
 
-		c, err := stored.Partition{Store: r.store, ID: id}.Catalog(r.t.Context(), r.pointer().Catalog)
+		c, err := storereader.Partition{Store: r.store, ID: id}.Catalog(r.t.Context(), r.pointer().Catalog)
 		r.must(err)
 		r.upload(0) // any commit makes the damaged piece old enough for garbage collection
 		garbage, err := archive.NewLiveSet(r.im.Load()).Garbage(id, []archive.Key{r.key(1)},
@@ -292,7 +292,7 @@ func TestOwnerObjectIsRewrittenOnlyIfOwnershipIsVerified(t *testing.T) {
 			r.runCheck(DepthListing)
 			c.change(r)
 			before := r.store.Names()
-			s, err := r.runCheck(DepthSuspects), stored.CheckOwner(r.t.Context(), r.store, r.im.Load())
+			s, err := r.runCheck(DepthSuspects), storereader.CheckOwner(r.t.Context(), r.store, r.im.Load())
 			rejected := s.LastGoodMs == -1 && strings.Contains(s.CheckError, c.wantText) && slices.Equal(r.store.Names(), before)
 			if c.wantText == "" && (err != nil || s.LastGoodMs <= 0) || c.wantText != "" && !rejected {
 				t.Errorf("%s: the status is %+v, and the check of the owner gives %v", name, s, err)
@@ -305,9 +305,9 @@ func TestMissingEncryptionKeyIsReportedAsTheCause(t *testing.T) {
 	withFixture(t, func(r *fixture) {
 		r.upload(2)
 		r.backUp()
-		r.store.SetFaults(func(q objectstest.Request) (f objectstest.Fault) {
-			if q.Op == objects.Get && q.Name == r.key(0).String() {
-				f.Err = objects.ErrWrongKey
+		r.store.SetFaults(func(q objstoretest.Request) (f objstoretest.Fault) {
+			if q.Op == objstore.Get && q.Name == r.key(0).String() {
+				f.Err = objstore.ErrWrongKey
 			}
 			return f
 		})

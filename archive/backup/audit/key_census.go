@@ -1,4 +1,4 @@
-package audit
+package repair
 
 import (
 	"cmp"
@@ -36,11 +36,11 @@ const (
 // controller reads those once for each object. That can take an hour after an election, which is
 // why the census is no part of the Checker's pass, for which backups wait.
 type KeyCensus struct {
-	store  objects.Store
+	store  objstore.Store
 	hasKey bool
 	now    func() time.Time
 	wake   chan struct{}
-	last   atomic.Pointer[private.EncryptionStatus]
+	last   atomic.Pointer[kctlmsg.EncryptionStatus]
 
 	// Only Run uses these. known has the sorted hashes of the objects under each key. hasUsers is
 	// about the backups in the clear.
@@ -50,21 +50,21 @@ type KeyCensus struct {
 }
 
 // NewKeyCensus makes a KeyCensus. hasKey says that this broker encrypts new objects.
-func NewKeyCensus(store objects.Store, hasKey bool, now func() time.Time) *KeyCensus {
+func NewKeyCensus(store objstore.Store, hasKey bool, now func() time.Time) *KeyCensus {
 	c := &KeyCensus{store: store, hasKey: hasKey, now: now, wake: make(chan struct{}, 1), seed: maphash.MakeSeed()}
-	c.last.Store(&private.EncryptionStatus{})
+	c.last.Store(&kctlmsg.EncryptionStatus{})
 	return c
 }
 
 // Request asks for a count that begins after the call.
-func (c *KeyCensus) Request() { tick.Wake(c.wake) }
+func (c *KeyCensus) Request() { timeutil.Wake(c.wake) }
 
 // Last returns what is known. The caller must not change it.
-func (c *KeyCensus) Last() *private.EncryptionStatus { return c.last.Load() }
+func (c *KeyCensus) Last() *kctlmsg.EncryptionStatus { return c.last.Load() }
 
 // Run makes the counts that are asked for, and repeats those that fail, until ctx ends.
 func (c *KeyCensus) Run(ctx context.Context) {
-	backoff := tick.Backoff{First: 5 * time.Second, Max: time.Hour}
+	backoff := timeutil.Backoff{First: 5 * time.Second, Max: time.Hour}
 	var again <-chan time.Time
 	for failures := 0; ; {
 		select {
@@ -91,17 +91,17 @@ func (c *KeyCensus) findExposed(ctx context.Context) error {
 	}
 	var names []string
 	hasUsers := map[metadata.ObjectName]bool{}
-	if err := c.store.List(ctx, archive.BackupsPrefix, func(o objects.Object) error {
+	if err := c.store.List(ctx, archive.BackupsPrefix, func(o objstore.Object) error {
 		k, ok := archive.ParseKey(o.Name)
 		if !ok || o.Encrypted {
 			return nil
 		}
 		has, known := c.hasUsers[k.Name]
 		if !known {
-			p, err := points.Read(ctx, c.store, k.Name)
-			if errors.Is(err, objects.ErrNotFound) {
+			p, err := backupstore.Read(ctx, c.store, k.Name)
+			if errors.Is(err, objstore.ErrNotFound) {
 				return nil
-			} else if err != nil && !points.IsLost(err) {
+			} else if err != nil && !backupstore.IsLost(err) {
 				return err
 			}
 			has = err != nil || p.Image.Security().Users.Len() > 0 // damage need not hide the hashes
@@ -124,19 +124,19 @@ func (c *KeyCensus) findExposed(ctx context.Context) error {
 // keyCount is one count of a KeyCensus.
 type keyCount struct {
 	*KeyCensus
-	sum     private.EncryptionStatus
+	sum     kctlmsg.EncryptionStatus
 	found   map[string][]uint64 // the next KeyCensus.known
 	counted int                 // the objects in found
-	unread  []objects.Object
+	unread  []objstore.Object
 	failure error // ends the reading, but not the listing
 }
 
 func (c *KeyCensus) count(ctx context.Context) error {
-	n := keyCount{KeyCensus: c, found: map[string][]uint64{}, sum: private.EncryptionStatus{
-		CountedMs: c.now().UnixMilli(), Keys: map[string]private.ObjectCount{},
+	n := keyCount{KeyCensus: c, found: map[string][]uint64{}, sum: kctlmsg.EncryptionStatus{
+		CountedMs: c.now().UnixMilli(), Keys: map[string]kctlmsg.ObjectCount{},
 		Exposed: c.Last().Exposed, FirstExposed: c.Last().FirstExposed,
 	}}
-	if err := c.store.List(ctx, "", func(o objects.Object) error {
+	if err := c.store.List(ctx, "", func(o objstore.Object) error {
 		if _, ok := archive.ParseKey(o.Name); ok {
 			n.addListed(o)
 		}
@@ -156,7 +156,7 @@ func (c *KeyCensus) count(ctx context.Context) error {
 	return n.failure
 }
 
-func (n *keyCount) addListed(o objects.Object) {
+func (n *keyCount) addListed(o objstore.Object) {
 	if !o.Encrypted {
 		n.sum.Unencrypted = plus(n.sum.Unencrypted, o)
 		return
@@ -179,10 +179,10 @@ func (n *keyCount) readKeys(ctx context.Context) {
 	ids, errs := make([]string, len(n.unread)), make([]error, len(n.unread))
 	tasks.Each(keyReaders, len(n.unread), func(i int) { ids[i], errs[i] = n.store.KeyOf(ctx, n.unread[i].Name) })
 	for i, o := range n.unread {
-		if !errors.Is(errs[i], objects.ErrNotFound) {
+		if !errors.Is(errs[i], objstore.ErrNotFound) {
 			n.add(o, ids[i])
 		}
-		if errs[i] != nil && !points.IsLost(errs[i]) {
+		if errs[i] != nil && !backupstore.IsLost(errs[i]) {
 			n.failure = errs[i]
 		}
 	}
@@ -190,7 +190,7 @@ func (n *keyCount) readKeys(ctx context.Context) {
 }
 
 // add counts an encrypted object. id is empty if its key is unknown.
-func (n *keyCount) add(o objects.Object, id string) {
+func (n *keyCount) add(o objstore.Object, id string) {
 	if id == "" || n.counted >= maxCounted || n.found[id] == nil && len(n.found) >= maxKeys {
 		n.sum.Unknown = plus(n.sum.Unknown, o)
 		return
@@ -199,7 +199,7 @@ func (n *keyCount) add(o objects.Object, id string) {
 	n.counted++
 }
 
-func plus(sum private.ObjectCount, o objects.Object) private.ObjectCount {
+func plus(sum kctlmsg.ObjectCount, o objstore.Object) kctlmsg.ObjectCount {
 	sum.Objects, sum.Bytes = sum.Objects+1, sum.Bytes+o.Size
 	if strings.HasPrefix(o.Name, archive.BackupsPrefix) {
 		sum.Backups++

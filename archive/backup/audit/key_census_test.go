@@ -1,4 +1,4 @@
-package audit
+package repair
 
 import (
 	"context"
@@ -16,14 +16,14 @@ import (
 )
 
 type keyReads struct {
-	objects.Store
+	objstore.Store
 	n    atomic.Int32
 	away atomic.Bool
 }
 
 func (s *keyReads) KeyOf(ctx context.Context, name string) (string, error) {
 	if s.away.Load() {
-		return "", objectstest.ErrUnavailable
+		return "", objstoretest.ErrUnavailable
 	}
 	s.n.Add(1)
 	return s.Store.KeyOf(ctx, name)
@@ -33,12 +33,12 @@ func TestKeyCensusTracksExistingObjects(t *testing.T) {
 	withFixture(t, func(r *fixture) {
 		ctx, store := r.t.Context(), &keyReads{Store: r.store}
 		put := func(secret string, n int) (key, last string) {
-			keys, err := objects.ParseKeys(strings.Repeat(secret, 64))
+			keys, err := objstore.ParseKeys(strings.Repeat(secret, 64))
 			r.must(err)
-			client := objects.New(r.store.Backend(), objects.Options{Keys: keys})
+			client := objstore.New(r.store.Backend(), objstore.Options{Keys: keys})
 			for range n {
 				last = archive.DataObjectKey(id, r.name())
-				r.must(client.Put(ctx, last, objects.Bytes([]byte("abc"))))
+				r.must(client.Put(ctx, last, objstore.Bytes([]byte("abc"))))
 			}
 			return client.KeyIDs()[0], last
 		}

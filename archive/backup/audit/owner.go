@@ -1,4 +1,4 @@
-package audit
+package repair
 
 import (
 	"context"
@@ -21,24 +21,24 @@ var errStoreEmptied = archive.Rejectedf(
 
 // checkOwner returns an error unless the store is this cluster's. It writes a lost owner object
 // again.
-func (p *pass) checkOwner(ctx context.Context, l points.Listing) error {
-	owner, cause := stored.ReadOwner(ctx, p.o.Store)
+func (p *pass) checkOwner(ctx context.Context, l backupstore.Listing) error {
+	owner, cause := storereader.ReadOwner(ctx, p.o.Store)
 	switch {
-	case cause != nil && !stored.IsMissingOrCorrupt(cause):
+	case cause != nil && !storereader.IsMissingOrCorrupt(cause):
 		return cause
 	case cause == nil && owner == archive.OwnerOf(p.im):
 		return nil
 	case cause == nil && owner != archive.Owner{}:
-		return stored.CheckOwner(ctx, p.o.Store, p.im)
+		return storereader.CheckOwner(ctx, p.o.Store, p.im)
 	}
 	if err := p.verifyOwnership(ctx, l); err != nil {
 		return err
 	}
 	var err error
 	if cause == nil {
-		err = points.CompareAndSwapOwner(ctx, p.o.Store, archive.Owner{}, archive.OwnerOf(p.im))
+		err = backupstore.CompareAndSwapOwner(ctx, p.o.Store, archive.Owner{}, archive.OwnerOf(p.im))
 	} else { // no other cluster can take a store whose owner object is damaged
-		err = p.o.Store.Put(ctx, archive.OwnerKey, objects.Bytes(archive.OwnerOf(p.im).Encode()))
+		err = p.o.Store.Put(ctx, archive.OwnerKey, objstore.Bytes(archive.OwnerOf(p.im).Encode()))
 	}
 	if err == nil {
 		p.o.OnRepaired(1)
@@ -48,7 +48,7 @@ func (p *pass) checkOwner(ctx context.Context, l points.Listing) error {
 	return err
 }
 
-func (p *pass) verifyOwnership(ctx context.Context, l points.Listing) error {
+func (p *pass) verifyOwnership(ctx context.Context, l backupstore.Listing) error {
 	im, err := p.o.Image(ctx) // is not older than the list of backups
 	if err != nil {
 		return err
@@ -62,7 +62,7 @@ func (p *pass) verifyOwnership(ctx context.Context, l points.Listing) error {
 		return foreign
 	}
 	ours := slices.ContainsFunc(l.Headers, func(h archive.BackupHeader) bool { return h.Name.Generation == now.Generation })
-	if err := points.Walk(ctx, p.o.Store, archive.TopicsPrefix, func(k archive.Key, _ int64) error {
+	if err := backupstore.Walk(ctx, p.o.Store, archive.TopicsPrefix, func(k archive.Key, _ int64) error {
 		if k.Name.Generation > now.Generation {
 			return foreign
 		}

@@ -1,4 +1,4 @@
-package audit
+package repair
 
 import (
 	"context"
@@ -18,7 +18,7 @@ const conflictingSizes = -1
 // partitionCheck is one partition in one pass.
 type partitionCheck struct {
 	*pass
-	stored.Partition
+	storereader.Partition
 	topic      string
 	topicImage *metadata.Image // has the topic, which the cluster may have deleted
 	refs       []reference     // the cluster's comes first
@@ -79,7 +79,7 @@ func (p *partitionCheck) addListed(k archive.Key, marks bool, size int64) {
 
 func (p *partitionCheck) list(ctx context.Context) error {
 	p.sizes, p.marked = nil, nil
-	return p.o.Store.List(ctx, archive.PartitionPrefix(p.ID), func(o objects.Object) error {
+	return p.o.Store.List(ctx, archive.PartitionPrefix(p.ID), func(o objstore.Object) error {
 		if k, marks, ok := parseListedKey(o.Name); ok {
 			p.addListed(k, marks, o.Size)
 		}
@@ -125,9 +125,9 @@ func (p *partitionCheck) checkAgain(ctx context.Context) error {
 		refs, p.topicImage = []reference{{ArchivePointer: pointer}}, im
 	}
 	for _, u := range slices.DeleteFunc(p.refs, reference.live) {
-		if _, err := points.ReadHeader(ctx, p.o.Store, u.backup); err == nil {
+		if _, err := backupstore.ReadHeader(ctx, p.o.Store, u.backup); err == nil {
 			refs = append(refs, u)
-		} else if !stored.IsMissingOrCorrupt(err) {
+		} else if !storereader.IsMissingOrCorrupt(err) {
 			return err
 		}
 	}
@@ -145,7 +145,7 @@ func (p *partitionCheck) check(ctx context.Context) error {
 	for _, u := range p.refs {
 		if _, read := lostObjects[u.Catalog]; !read {
 			c, err := p.Catalog(ctx, u.Catalog)
-			if stored.IsMissingOrCorrupt(err) {
+			if storereader.IsMissingOrCorrupt(err) {
 				losses = append(losses, p.loss(u, p.catalogKey(u), u.Start, u.End))
 				continue
 			} else if err != nil {
@@ -201,7 +201,7 @@ func (p *partitionCheck) findLost(ctx context.Context, dataObjects []archive.Dat
 // classifyReadError says whether the error of a read means that a piece is lost, and returns any other error.
 // A controller that has no key at all cannot tell.
 func classifyReadError(err error) (lost bool, _ error) {
-	if points.IsLost(err) && !errors.Is(err, objects.ErrNoKey) {
+	if backupstore.IsLost(err) && !errors.Is(err, objstore.ErrNoKey) {
 		return true, nil
 	}
 	return false, err
@@ -228,10 +228,10 @@ func (p *partitionCheck) isCorrupt(ctx context.Context, obj archive.DataObject) 
 		}
 		return false, nil
 	}
-	p.suspects[obj.Name], p.keyMissing[obj.Name] = at, errors.Is(cause, objects.ErrWrongKey)
-	if !p.marked[obj.Name] && !errors.Is(cause, objects.ErrNotFound) {
+	p.suspects[obj.Name], p.keyMissing[obj.Name] = at, errors.Is(cause, objstore.ErrWrongKey)
+	if !p.marked[obj.Name] && !errors.Is(cause, objstore.ErrNotFound) {
 		// This controller knows of the damage without the mark, and each pass tries again.
-		_ = p.o.Store.Put(ctx, archive.CorruptionMarkKey(p.key(obj.Name)), objects.Bytes([]byte(cause.Error()+"\n")))
+		_ = p.o.Store.Put(ctx, archive.CorruptionMarkKey(p.key(obj.Name)), objstore.Bytes([]byte(cause.Error()+"\n")))
 	}
 	return true, nil
 }
@@ -253,7 +253,7 @@ func (p *partitionCheck) readAll(ctx context.Context, obj archive.DataObject) (i
 	}
 	var buffer []byte
 	for left := index.Blocks; len(left) > 0; {
-		blocks, _ := stored.LeadingBlocks(left, archive.BlockBytes)
+		blocks, _ := storereader.LeadingBlocks(left, archive.BlockBytes)
 		if buffer, err = p.Blocks(ctx, obj, blocks, buffer); err != nil {
 			return blocks[0].Start, err
 		}

@@ -1,4 +1,4 @@
-package audit
+package repair
 
 import (
 	"context"
@@ -48,7 +48,7 @@ func (a *Checker) pass(ctx context.Context, q *request) error {
 		err = p.checkOwner(ctx, l)
 	}
 	if err == nil {
-		p.lineage, err = points.NewHistory(a.o.Store).LineageOf(ctx, claim.Generation)
+		p.lineage, err = backupstore.NewHistory(a.o.Store).LineageOf(ctx, claim.Generation)
 	}
 	if err == nil {
 		err = p.findReferences(ctx, l)
@@ -66,7 +66,7 @@ func (a *Checker) pass(ctx context.Context, q *request) error {
 }
 
 // findReferences finds the catalogs that the cluster and the chosen backups name.
-func (p *pass) findReferences(ctx context.Context, l points.Listing) error {
+func (p *pass) findReferences(ctx context.Context, l backupstore.Listing) error {
 	p.mu.Lock()
 	if p.mu.claim != metadata.ArchivesOf(p.im).Ownership() {
 		p.q.depth = max(p.q.depth, DepthListing)
@@ -91,11 +91,11 @@ func (p *pass) findReferences(ctx context.Context, l points.Listing) error {
 		p.addReference(p.im, id, reference{ArchivePointer: pointer})
 	}
 	for _, h := range chosen {
-		backup, err := points.Read(ctx, p.o.Store, h.Name)
+		backup, err := backupstore.Read(ctx, p.o.Store, h.Name)
 		switch {
-		case errors.Is(err, objects.ErrNotFound):
+		case errors.Is(err, objstore.ErrNotFound):
 			continue
-		case stored.IsMissingOrCorrupt(err):
+		case storereader.IsMissingOrCorrupt(err):
 			p.corruptBackups = append(p.corruptBackups, Loss{Object: archive.Key{Kind: archive.KindBackup, Name: h.Name}, Backup: h.Name})
 		case err != nil:
 			return err
@@ -107,7 +107,7 @@ func (p *pass) findReferences(ctx context.Context, l points.Listing) error {
 		p.backups = append(p.backups, h)
 	}
 	for _, u := range l.Unreadable {
-		if stored.IsMissingOrCorrupt(u.Err) {
+		if storereader.IsMissingOrCorrupt(u.Err) {
 			p.corruptBackups = append(p.corruptBackups, Loss{Object: archive.Key{Kind: archive.KindBackup, Name: u.Name}, Backup: u.Name})
 		}
 	}
@@ -171,7 +171,7 @@ func (p *pass) list(ctx context.Context) error {
 		return forEachPartition(p.all(), func(part *partitionCheck) error { return part.list(ctx) })
 	}
 	var marked []archive.Key
-	if err := p.o.Store.List(ctx, archive.TopicsPrefix, func(o objects.Object) error {
+	if err := p.o.Store.List(ctx, archive.TopicsPrefix, func(o objstore.Object) error {
 		k, marks, ok := parseListedKey(o.Name)
 		if part := p.parts[k.Partition]; ok && part != nil {
 			part.addListed(k, marks, o.Size)
@@ -184,7 +184,7 @@ func (p *pass) list(ctx context.Context) error {
 		return err
 	}
 	for _, k := range marked {
-		if err := p.o.Store.GetRange(ctx, k.String(), 0, make([]byte, 1)); errors.Is(err, objects.ErrNotFound) {
+		if err := p.o.Store.GetRange(ctx, k.String(), 0, make([]byte, 1)); errors.Is(err, objstore.ErrNotFound) {
 			p.dropMark(ctx, k)
 		}
 	}
@@ -207,7 +207,7 @@ func (p *pass) dropMark(ctx context.Context, obj archive.Key) {
 func (p *pass) all() []*partitionCheck { return slices.Collect(maps.Values(p.parts)) }
 
 func forEachPartition(parts []*partitionCheck, do func(*partitionCheck) error) error {
-	return points.ForEachParallel(len(parts), func(i int) error { return do(parts[i]) })
+	return backupstore.ForEachParallel(len(parts), func(i int) error { return do(parts[i]) })
 }
 
 // checkAndRepair finds the losses and publishes them. It then mends them, and publishes what is left.

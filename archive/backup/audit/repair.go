@@ -1,4 +1,4 @@
-package audit
+package repair
 
 import (
 	"cmp"
@@ -64,17 +64,17 @@ func (u reference) hasOwnPlaceholder(dataObjects []archive.DataObject) bool {
 // with placeholders. The cluster's catalog gets those, so that uploads go on and the other records are
 // served, and is rebuilt again when the pieces are back. A backup's catalog is left to its restore.
 func (p *partitionCheck) rebuild(ctx context.Context, u reference, placeholders bool) error {
-	q := stored.LostCatalog{ID: p.ID, Pointer: u.ArchivePointer, Compacted: p.o.Compacted(p.topicImage, p.topic)}
-	origins := points.NewHistory(p.o.Store).OriginOf
+	q := storereader.LostCatalog{ID: p.ID, Pointer: u.ArchivePointer, Compacted: p.o.Compacted(p.topicImage, p.topic)}
+	origins := backupstore.NewHistory(p.o.Store).OriginOf
 	if !placeholders {
 		preview := q
 		preview.DataObjectsOnly = true
-		s, err := stored.RebuildCatalog(ctx, p.o.Store, origins, preview)
+		s, err := storereader.RebuildCatalog(ctx, p.o.Store, origins, preview)
 		if err != nil || slices.ContainsFunc(s.Holes, archive.DataObject.IsPlaceholder) {
 			return err
 		}
 	}
-	s, err := stored.RebuildCatalog(ctx, p.o.Store, origins, q)
+	s, err := storereader.RebuildCatalog(ctx, p.o.Store, origins, q)
 	if err != nil {
 		return err
 	}
@@ -87,14 +87,14 @@ func (p *partitionCheck) rebuild(ctx context.Context, u reference, placeholders 
 	}
 	// That may have taken long. Somebody may have brought the catalog back, or taken the store over.
 	switch there, err := p.Catalog(ctx, u.Catalog); {
-	case stored.IsMissingOrCorrupt(err):
+	case storereader.IsMissingOrCorrupt(err):
 	case err != nil || !u.hasOwnPlaceholder(there.DataObjects):
 		return err
 	}
-	if err := stored.CheckOwner(ctx, p.o.Store, p.im); err != nil {
+	if err := storereader.CheckOwner(ctx, p.o.Store, p.im); err != nil {
 		return err
 	}
-	if err := p.o.Store.Put(ctx, p.catalogKey(u).String(), objects.Bytes(object)); err != nil {
+	if err := p.o.Store.Put(ctx, p.catalogKey(u).String(), objstore.Bytes(object)); err != nil {
 		return err
 	}
 	p.o.OnRepaired(1)

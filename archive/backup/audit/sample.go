@@ -1,4 +1,4 @@
-package audit
+package repair
 
 import (
 	"context"
@@ -33,7 +33,7 @@ func (p *pass) sample(ctx context.Context) error {
 	}
 	parts := pickRandom(p.all(), samplePartitions)
 	offers := make([][]sampled, len(parts))
-	if err := points.ForEachParallel(len(parts), func(i int) (err error) {
+	if err := backupstore.ForEachParallel(len(parts), func(i int) (err error) {
 		offers[i], err = parts[i].sampleCandidates(ctx, newest)
 		return err
 	}); err != nil {
@@ -44,7 +44,7 @@ func (p *pass) sample(ctx context.Context) error {
 		bytes += min(s.obj.Bytes, archive.BlockBytes)
 		return bytes > sampleBytes
 	})
-	if err := points.ForEachParallel(len(chosen), func(i int) (err error) {
+	if err := backupstore.ForEachParallel(len(chosen), func(i int) (err error) {
 		chosen[i].lost, err = classifyReadError(chosen[i].read(ctx))
 		return err
 	}); err != nil {
@@ -72,7 +72,7 @@ func (p *partitionCheck) sampleCandidates(ctx context.Context, backup metadata.O
 		}
 		seen[u.Catalog] = true
 		c, err := p.Catalog(ctx, u.Catalog)
-		if stored.IsMissingOrCorrupt(err) {
+		if storereader.IsMissingOrCorrupt(err) {
 			p.suspect(p.catalogKey(u))
 			continue
 		} else if err != nil {

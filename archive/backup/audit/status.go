@@ -1,4 +1,4 @@
-package audit
+package repair
 
 import (
 	"cmp"
@@ -92,12 +92,12 @@ func (a *Checker) ProtectedBackups(im *metadata.Image, heads []archive.BackupHea
 
 // IncompleteReasons returns why a new backup must not be called complete: it needs an object that is lost, or
 // the store could not be looked at.
-func (a *Checker) IncompleteReasons(p *archive.Backup) (notes []private.Note) {
+func (a *Checker) IncompleteReasons(p *archive.Backup) (notes []kctlmsg.Note) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.mu.claim != metadata.ArchivesOf(p.Image).Ownership() {
 		reason := cmp.Or(a.mu.err, errors.New("the check has not finished yet"))
-		return []private.Note{{Text: "cannot determine whether any objects are missing from the object store: " +
+		return []kctlmsg.Note{{Text: "cannot determine whether any objects are missing from the object store: " +
 			reason.Error()}}
 	}
 	needed := slices.DeleteFunc(slices.Clone(a.mu.found), func(l Loss) bool {
@@ -111,7 +111,7 @@ func (a *Checker) IncompleteReasons(p *archive.Backup) (notes []private.Note) {
 }
 
 // FillStatus fills in the fields of a status that say which backup is good and what is lost.
-func (a *Checker) FillStatus(im *metadata.Image, s *private.BackupStatus) {
+func (a *Checker) FillStatus(im *metadata.Image, s *kctlmsg.BackupStatus) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s.LastGoodMs = 0
@@ -144,7 +144,7 @@ func (a *Checker) FillStatus(im *metadata.Image, s *private.BackupStatus) {
 
 // describe returns one entry for each partition and backup, with newer backups first. The losses of
 // each are in the order of their offsets.
-func describe(losses []Loss) (all []private.ArchiveLoss) {
+func describe(losses []Loss) (all []kctlmsg.ArchiveLoss) {
 	type where struct {
 		backup metadata.ObjectName
 		id     metadata.PartitionID
@@ -162,7 +162,7 @@ func describe(losses []Loss) (all []private.ArchiveLoss) {
 	return all
 }
 
-func describeGroup(losses []Loss) (d private.ArchiveLoss) {
+func describeGroup(losses []Loss) (d kctlmsg.ArchiveLoss) {
 	first := losses[0]
 	if !first.live() {
 		d.Backup = archive.FormatName(first.Backup)

@@ -1,4 +1,4 @@
-package points
+package backupstore
 
 import (
 	"context"
@@ -18,13 +18,13 @@ import (
 
 // ClaimEmpty makes a cluster the first owner of an object store, in generation 1. It refuses a
 // store that already has Karst's data. It may be repeated as long as nothing was uploaded.
-func ClaimEmpty(ctx context.Context, store objects.Store, cluster uuid.UUID) error {
+func ClaimEmpty(ctx context.Context, store objstore.Store, cluster uuid.UUID) error {
 	first := archive.Owner{Cluster: cluster, Generation: 1}
-	owner, err := stored.ReadOwner(ctx, store)
+	owner, err := storereader.ReadOwner(ctx, store)
 	if err != nil {
 		return err
 	} else if owner != (archive.Owner{}) && owner.Cluster != cluster {
-		return stored.ForeignOwnerError(owner, metadata.Empty())
+		return storereader.ForeignOwnerError(owner, metadata.Empty())
 	}
 	used := owner.Generation > first.Generation
 	for _, dir := range []string{archive.BackupsPrefix, archive.TopicsPrefix} {
@@ -55,7 +55,7 @@ type ClaimPlan struct {
 	Previous, Next archive.Owner
 	Origin         archive.Origin
 	Adopt          []metadata.ArchiveAdoption
-	Notes          []private.Note
+	Notes          []kctlmsg.Note
 }
 
 // PlanClaim plans how a cluster becomes the owner of its object store again.
@@ -69,9 +69,9 @@ type ClaimPlan struct {
 // It also refuses a store that belongs to another cluster, unless this one has owned it before and
 // takeBack is set. What the other cluster has uploaded is never adopted, since it has other records
 // at the same offsets.
-func PlanClaim(ctx context.Context, store objects.Store, im *metadata.Image, takeBack bool) (ClaimPlan, error) {
+func PlanClaim(ctx context.Context, store objstore.Store, im *metadata.Image, takeBack bool) (ClaimPlan, error) {
 	claim := metadata.ArchivesOf(im).Ownership()
-	owner, err := stored.ReadOwner(ctx, store)
+	owner, err := storereader.ReadOwner(ctx, store)
 	foreign := owner != archive.Owner{} && owner.Cluster != im.ClusterID()
 	// A cluster that was given the old one's id takes the store over under that id.
 	takenOver := foreign || takeBack && claim.State == metadata.OwnershipHeld && owner.Generation > claim.Generation
@@ -79,7 +79,7 @@ func PlanClaim(ctx context.Context, store objects.Store, im *metadata.Image, tak
 	case err != nil:
 		return ClaimPlan{}, err
 	case foreign && (!takeBack || claim.State == metadata.OwnershipNone):
-		return ClaimPlan{}, stored.ForeignOwnerError(owner, im)
+		return ClaimPlan{}, storereader.ForeignOwnerError(owner, im)
 	}
 	s := storeInventory{
 		store: store, im: im, generation: max(claim.Generation, owner.Generation), others: map[uint32]bool{},
@@ -111,7 +111,7 @@ func PlanClaim(ctx context.Context, store objects.Store, im *metadata.Image, tak
 	}
 	plan.Origin = archive.ContinuationOf(plan.Next.Generation, parent)
 	if takenOver {
-		plan.Notes = append(plan.Notes, private.Note{Text: fmt.Sprintf("cluster %s loses ownership of the object "+
+		plan.Notes = append(plan.Notes, kctlmsg.Note{Text: fmt.Sprintf("cluster %s loses ownership of the object "+
 			"store: its uploads and backups stop, and its tiered records are deleted when its backups expire", owner.Cluster)})
 	}
 	return plan, s.planPointerChanges(ctx, &plan)
@@ -134,7 +134,7 @@ func lastOwnGeneration(im *metadata.Image) uint32 {
 
 // storeInventory is what PlanClaim has found in the object store.
 type storeInventory struct {
-	store      objects.Store
+	store      objstore.Store
 	im         *metadata.Image
 	generation uint32          // the highest ownership generation in the metadata or the store
 	newest     *archive.Backup // this cluster's newest backup; nil: there is none
@@ -253,19 +253,19 @@ func (s *storeInventory) planPointerChanges(ctx context.Context, plan *ClaimPlan
 		delete(s.catalogs, id)
 	}
 	for _, name := range slices.Sorted(maps.Keys(untiered)) {
-		plan.Notes = append(plan.Notes, private.Note{Topic: name, Text: fmt.Sprintf("tiered storage is disabled for "+
+		plan.Notes = append(plan.Notes, kctlmsg.Note{Topic: name, Text: fmt.Sprintf("tiered storage is disabled for "+
 			"topic %s in the recovered metadata, but may have been enabled later. If it was, set "+
 			"remote.storage.enable=true on the topic before you claim the object store. Otherwise, records that "+
 			"exist only in the object store will be lost", name)})
 	}
 	if cleared > 0 {
-		plan.Notes = append(plan.Notes, private.Note{
+		plan.Notes = append(plan.Notes, kctlmsg.Note{
 			Text: fmt.Sprintf("the backups of %d partitions are missing from the object store, and will be uploaded again",
 				cleared),
 		})
 	}
 	if withMissingRecords > 0 {
-		plan.Notes = append(plan.Notes, private.Note{Text: fmt.Sprintf("tiered records of %d partitions are missing "+
+		plan.Notes = append(plan.Notes, kctlmsg.Note{Text: fmt.Sprintf("tiered records of %d partitions are missing "+
 			"from the object store; records that are still on a broker's disk will be uploaded again, and kctl "+
 			"doctor lists the records that are lost", withMissingRecords)})
 	}
@@ -309,7 +309,7 @@ func (s *storeInventory) newestIntactCatalog(ctx context.Context, id metadata.Pa
 		}
 	}
 	var best metadata.ArchivePointer
-	for v := range (stored.Partition{Store: s.store, ID: id}).NewestFirst(ctx, catalogs) {
+	for v := range (storereader.Partition{Store: s.store, ID: id}).NewestFirst(ctx, catalogs) {
 		if v.Err != nil {
 			return best, v.Err
 		}
@@ -338,9 +338,9 @@ func (s *storeInventory) hasAllDataObjects(id metadata.PartitionID, c *archive.C
 
 // notesOnMissingTopics returns a note for each topic of the newest backup that has partitions which
 // the cluster lacks. adopt has left only such partitions in s.catalogs.
-func (s *storeInventory) notesOnMissingTopics() (notes []private.Note) {
+func (s *storeInventory) notesOnMissingTopics() (notes []kctlmsg.Note) {
 	if s.newest == nil && len(s.catalogs) > 0 {
-		return []private.Note{{Text: fmt.Sprintf("the object store contains records of %s that this cluster does not "+
+		return []kctlmsg.Note{{Text: fmt.Sprintf("the object store contains records of %s that this cluster does not "+
 			"have. No backup includes these records, so they will be deleted; if you need them, copy their objects "+
 			"elsewhere first",
 			humanize.Count(len(s.catalogs), "partition"))}}
@@ -352,7 +352,7 @@ func (s *storeInventory) notesOnMissingTopics() (notes []private.Note) {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(names)) {
-		notes = append(notes, private.Note{Topic: name, Text: fmt.Sprintf(
+		notes = append(notes, kctlmsg.Note{Topic: name, Text: fmt.Sprintf(
 			"backup %s contains partitions of %s that do not exist in this cluster; if you need them, restore the "+
 				"topic before the backup expires",
 			archive.FormatName(s.newest.Name), name)})

@@ -1,4 +1,4 @@
-package points
+package backupstore
 
 import (
 	"bytes"
@@ -25,8 +25,8 @@ const (
 )
 
 // WriteHeartbeat writes a sign of life. The caller must own the store.
-func WriteHeartbeat(ctx context.Context, store objects.Store, heartbeat archive.Heartbeat) error {
-	return store.Put(ctx, archive.HeartbeatKey, objects.Bytes(heartbeat.Encode()))
+func WriteHeartbeat(ctx context.Context, store objstore.Store, heartbeat archive.Heartbeat) error {
+	return store.Put(ctx, archive.HeartbeatKey, objstore.Bytes(heartbeat.Encode()))
 }
 
 // StaleHeartbeat is an owner's last sign of life, which has not changed for HeartbeatTimeout.
@@ -38,11 +38,11 @@ type StaleHeartbeat struct {
 
 // VerifyWritable fails if the owner could not have given a sign, as in a locked bucket. It finds that out
 // by writing the sign again, unchanged.
-func (s *StaleHeartbeat) VerifyWritable(ctx context.Context, store objects.Store) error {
+func (s *StaleHeartbeat) VerifyWritable(ctx context.Context, store objstore.Store) error {
 	if s.object == nil {
 		return nil
 	}
-	return store.Put(ctx, archive.HeartbeatKey, objects.Bytes(s.object))
+	return store.Put(ctx, archive.HeartbeatKey, objstore.Bytes(s.object))
 }
 
 // ErrOwnerAlive means that a cluster has given a sign of life.
@@ -50,7 +50,7 @@ var ErrOwnerAlive = errors.New("the cluster that owns the object store is still 
 
 // WatchOwner returns ErrOwnerAlive as soon as the store's sign of life changes. It returns at once if
 // the store has no sign, or still has that of earlier, which may be nil.
-func WatchOwner(ctx context.Context, store objects.Store, earlier *StaleHeartbeat) (*StaleHeartbeat, error) {
+func WatchOwner(ctx context.Context, store objstore.Store, earlier *StaleHeartbeat) (*StaleHeartbeat, error) {
 	until := time.Now().Add(HeartbeatTimeout)
 	first, err := readHeartbeat(ctx, store)
 	if err != nil {
@@ -58,7 +58,7 @@ func WatchOwner(ctx context.Context, store objects.Store, earlier *StaleHeartbea
 	}
 	known := first == nil || earlier != nil && bytes.Equal(first, earlier.object)
 	for !known && time.Now().Before(until) {
-		if !tick.Sleep(ctx.Done(), min(watchPoll, time.Until(until))) {
+		if !timeutil.Sleep(ctx.Done(), min(watchPoll, time.Until(until))) {
 			return nil, ctx.Err()
 		}
 		if now, err := readHeartbeat(ctx, store); err != nil {
@@ -70,7 +70,7 @@ func WatchOwner(ctx context.Context, store objects.Store, earlier *StaleHeartbea
 	return &StaleHeartbeat{first, archive.DecodeHeartbeat(first)}, nil
 }
 
-func readHeartbeat(ctx context.Context, store objects.Store) ([]byte, error) {
+func readHeartbeat(ctx context.Context, store objstore.Store) ([]byte, error) {
 	object, err := store.Get(ctx, archive.HeartbeatKey)
 	return object, ignoreLostObject(err)
 }

@@ -1,4 +1,4 @@
-package points
+package backupstore
 
 import (
 	"context"
@@ -24,7 +24,7 @@ import (
 //
 // A History is for one task: it remembers what it has read. It is not safe for concurrent use.
 type History struct {
-	store objects.Store
+	store objstore.Store
 	pages map[string]namePage // by the key after which they begin
 	heads map[metadata.ObjectName]headerResult
 
@@ -51,7 +51,7 @@ type Window struct {
 const firstWindow = 16
 
 // NewHistory returns the History of a store. It makes no request.
-func NewHistory(store objects.Store) *History {
+func NewHistory(store objstore.Store) *History {
 	return &History{store: store, pages: map[string]namePage{}, heads: map[metadata.ObjectName]headerResult{}}
 }
 
@@ -104,7 +104,7 @@ func (h *History) Before(ctx context.Context, name metadata.ObjectName, n int) (
 
 // NewestComplete returns a listing that has the newest complete backup on the owner's line of
 // descent, and all later ones on it.
-func NewestComplete(ctx context.Context, store objects.Store) (Listing, error) {
+func NewestComplete(ctx context.Context, store objstore.Store) (Listing, error) {
 	h := NewHistory(store)
 	lineage, err := h.OwnerLineage(ctx)
 	if err != nil {

@@ -1,4 +1,4 @@
-package points
+package backupstore
 
 import (
 	"context"
@@ -15,7 +15,7 @@ import (
 // manyBackups is a store with many backups, which it encodes only when they are read. It lists them
 // in pages of 1,000, as S3 does.
 type manyBackups struct {
-	objects.Store
+	objstore.Store
 	heads  []archive.BackupHeader // sorted by name
 	others map[string][]byte      // objects that are no backups
 	lists  int
@@ -33,7 +33,7 @@ func newManyBackups(n int, nameOf func(i int, timeMillis int64) metadata.ObjectN
 	return s
 }
 
-func (s *manyBackups) ListAfter(_ context.Context, _, after string) (page []objects.Object, more bool, _ error) {
+func (s *manyBackups) ListAfter(_ context.Context, _, after string) (page []objstore.Object, more bool, _ error) {
 	s.lists++
 	i, _ := slices.BinarySearchFunc(s.heads, after, func(h archive.BackupHeader, after string) int {
 		if archive.BackupKey(h.Name) <= after {
@@ -42,7 +42,7 @@ func (s *manyBackups) ListAfter(_ context.Context, _, after string) (page []obje
 		return 1
 	})
 	for _, h := range s.heads[i:min(len(s.heads), i+1000)] {
-		page = append(page, objects.Object{Name: archive.BackupKey(h.Name)})
+		page = append(page, objstore.Object{Name: archive.BackupKey(h.Name)})
 	}
 	return page, i+1000 < len(s.heads), nil
 }
@@ -60,7 +60,7 @@ func (s *manyBackups) GetRange(_ context.Context, key string, _ int64, p []byte)
 
 func (s *manyBackups) Get(_ context.Context, key string) ([]byte, error) {
 	if s.others[key] == nil {
-		return nil, objects.ErrNotFound
+		return nil, objstore.ErrNotFound
 	}
 	return s.others[key], nil
 }
@@ -146,7 +146,7 @@ func TestNewestLegacyBackupOfIdleClusterIsFoundByTime(t *testing.T) {
 func TestPagedListReturnsEachBackupOnce(t *testing.T) {
 	s := newManyBackups(1100, func(i int, _ int64) metadata.ObjectName { return stamped(1, i, 0) })
 	listed := int64(0)
-	for q := (private.ListBackupsRequest{Paged: true}); listed == 0 || q.Next != ""; {
+	for q := (kctlmsg.ListBackupsRequest{Paged: true}); listed == 0 || q.Next != ""; {
 		a, err := ListPage(t.Context(), s, q)
 		if err != nil || len(a.Backups) > listPage {
 			t.Fatalf("a page has %d backups, %v", len(a.Backups), err)
@@ -158,7 +158,7 @@ func TestPagedListReturnsEachBackupOnce(t *testing.T) {
 		}
 		q.Next = a.Next
 	}
-	a, err := ListPage(t.Context(), s, private.ListBackupsRequest{Newest: true})
+	a, err := ListPage(t.Context(), s, kctlmsg.ListBackupsRequest{Newest: true})
 	n := len(a.Backups)
 	if err != nil || listed != 1100 || n > listPage || a.Backups[n-1].TimeMs != 1100_000 || a.Next == "" {
 		t.Errorf("the pages have %d backups, and the newest page has %d, %v", listed, n, err)

@@ -1,4 +1,4 @@
-package points
+package backupstore
 
 import (
 	"cmp"
@@ -24,11 +24,11 @@ import (
 
 // FindLaterUploads returns what the cluster of a backup has uploaded after it. Its listing skips the older
 // objects of each partition, so the work does not grow with the size of the archive.
-func FindLaterUploads(ctx context.Context, store objects.Store, p *archive.Backup) (archive.LaterUploads, error) {
+func FindLaterUploads(ctx context.Context, store objstore.Store, p *archive.Backup) (archive.LaterUploads, error) {
 	later := archive.LaterUploads{Partitions: map[metadata.PartitionID]archive.LaterPartition{}}
 	found := map[metadata.PartitionID][]sizedKey{}
 	for after, more := "", true; more; {
-		var page []objects.Object
+		var page []objstore.Object
 		var err error
 		if page, more, err = store.ListAfter(ctx, archive.TopicsPrefix, after); err != nil {
 			return later, err
@@ -54,7 +54,7 @@ func FindLaterUploads(ctx context.Context, store objects.Store, p *archive.Backu
 	searches := make([]laterSearch, len(ids))
 	err := ForEachParallel(len(ids), func(i int) error {
 		s := &searches[i]
-		s.Partition, s.Pointer = stored.Partition{Store: store, ID: ids[i]}, p.Pointer(ids[i])
+		s.Partition, s.Pointer = storereader.Partition{Store: store, ID: ids[i]}, p.Pointer(ids[i])
 		return s.run(ctx, found[ids[i]])
 	})
 	for _, s := range searches {
@@ -73,7 +73,7 @@ type sizedKey struct {
 
 // laterSearch examines the later objects of one partition.
 type laterSearch struct {
-	stored.Partition
+	storereader.Partition
 	archive.LaterPartition
 	uploadedMillis int64
 }
@@ -168,7 +168,7 @@ func (s *laterSearch) addUnlistedObjects(ctx context.Context, keys []sizedKey) e
 		if p.Bytes == 0 {
 			p.OldestBytes, p.OldestMillis = obj.Bytes, obj.MaxMillis
 		}
-		// A gap gets a byte for each offset, which tells stored.RebuildCatalog that it is a loss.
+		// A gap gets a byte for each offset, which tells storereader.RebuildCatalog that it is a loss.
 		p.Bytes += obj.Bytes + obj.Start - p.End
 		p.End, p.NewestMillis, last = obj.End, max(p.NewestMillis, obj.MaxMillis), obj
 	}

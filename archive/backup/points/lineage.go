@@ -1,4 +1,4 @@
-package points
+package backupstore
 
 import (
 	"context"
@@ -12,13 +12,13 @@ import (
 )
 
 // WriteOrigin records which state a generation continues. Only that generation's owner may call it.
-func WriteOrigin(ctx context.Context, store objects.Store, o archive.Origin) error {
-	return store.Put(ctx, archive.OriginKey(o.Generation), objects.Bytes(o.Encode()))
+func WriteOrigin(ctx context.Context, store objstore.Store, o archive.Origin) error {
+	return store.Put(ctx, archive.OriginKey(o.Generation), objstore.Bytes(o.Encode()))
 }
 
 // OriginOfTakeOver returns the origin of the generation that the restore r has begun, given the
 // metadata at its end.
-func OriginOfTakeOver(ctx context.Context, store objects.Store, r *metadata.Restore, im *metadata.Image,
+func OriginOfTakeOver(ctx context.Context, store objstore.Store, r *metadata.Restore, im *metadata.Image,
 ) (archive.Origin, error) {
 	o, err := originOfRestore(ctx, store, r)
 	if err != nil {
@@ -29,7 +29,7 @@ func OriginOfTakeOver(ctx context.Context, store objects.Store, r *metadata.Rest
 	ids, inherited := slices.Collect(maps.Keys(pointers)), make([]metadata.ArchivePointer, len(pointers))
 	err = ForEachParallel(len(ids), func(i int) (err error) {
 		if inherited[i] = pointers[ids[i]]; inherited[i].Catalog.Generation == o.Generation {
-			inherited[i], err = inheritedPart(ctx, stored.Partition{Store: store, ID: ids[i]}, inherited[i].Catalog)
+			inherited[i], err = inheritedPart(ctx, storereader.Partition{Store: store, ID: ids[i]}, inherited[i].Catalog)
 		}
 		return ignoreLostObject(err)
 	})
@@ -43,7 +43,7 @@ func OriginOfTakeOver(ctx context.Context, store objects.Store, r *metadata.Rest
 
 // inheritedPart returns a pointer for those pieces of a catalog that earlier generations have
 // written. Like archive.LaterPartition's ExtendedPointer, it has the name of the newest piece.
-func inheritedPart(ctx context.Context, at stored.Partition, name metadata.ObjectName) (metadata.ArchivePointer, error) {
+func inheritedPart(ctx context.Context, at storereader.Partition, name metadata.ObjectName) (metadata.ArchivePointer, error) {
 	c, err := at.Catalog(ctx, name)
 	if err != nil {
 		return metadata.ArchivePointer{}, err
@@ -58,7 +58,7 @@ func inheritedPart(ctx context.Context, at stored.Partition, name metadata.Objec
 }
 
 // originOfRestore returns as much of a take-over's origin as the restored backup shows.
-func originOfRestore(ctx context.Context, store objects.Store, r *metadata.Restore) (archive.Origin, error) {
+func originOfRestore(ctx context.Context, store objstore.Store, r *metadata.Restore) (archive.Origin, error) {
 	o := archive.Origin{Generation: r.Generation, ExactMillis: r.UntilMillis}
 	name, ok := archive.ParseName(r.Backup)
 	if !ok { // it restores a time before the oldest backup
@@ -83,7 +83,7 @@ func originOfRestore(ctx context.Context, store objects.Store, r *metadata.Resto
 // OwnerLineage returns the line of descent of the store's owner. If the owner object is lost, that is
 // the writer of the newest backup.
 func (h *History) OwnerLineage(ctx context.Context) (archive.Lineage, error) {
-	owner, err := stored.ReadOwner(ctx, h.store)
+	owner, err := storereader.ReadOwner(ctx, h.store)
 	if IsLost(err) || err == nil && owner.Generation == 0 {
 		var newest metadata.ObjectName
 		newest, err = h.lastUpTo(ctx, ^uint32(0))

@@ -1,6 +1,6 @@
-// Package points lists, reads and verifies the backups (restore points) in an object store, and
+// Package backupstore lists, reads and verifies the backups (restore points) in an object store, and
 // changes the store's owner. It needs no running cluster.
-package points
+package backupstore
 
 import (
 	"cmp"
@@ -39,7 +39,7 @@ type UnreadableBackup struct {
 // Scan reads the header of every backup in the store. It also tries the names in known, because a
 // store's listing may lack objects that were written recently. It is too slow for work that a user
 // waits for; see History.
-func Scan(ctx context.Context, store objects.Store, known ...metadata.ObjectName) (Listing, error) {
+func Scan(ctx context.Context, store objstore.Store, known ...metadata.ObjectName) (Listing, error) {
 	names := slices.Clone(known)
 	if err := Walk(ctx, store, archive.BackupsPrefix, func(k archive.Key, _ int64) error {
 		names = append(names, k.Name)
@@ -61,7 +61,7 @@ type headerResult struct {
 	err  error
 }
 
-func readHeaders(ctx context.Context, store objects.Store, names []metadata.ObjectName) ([]headerResult, error) {
+func readHeaders(ctx context.Context, store objstore.Store, names []metadata.ObjectName) ([]headerResult, error) {
 	results := make([]headerResult, len(names))
 	if err := tasks.UntilError(headerReaders, len(names), func(i int) error {
 		results[i].head, results[i].err = ReadHeader(ctx, store, names[i])
@@ -72,7 +72,7 @@ func readHeaders(ctx context.Context, store objects.Store, names []metadata.Obje
 	return results, nil
 }
 
-func readListing(ctx context.Context, store objects.Store, names []metadata.ObjectName) (Listing, error) {
+func readListing(ctx context.Context, store objstore.Store, names []metadata.ObjectName) (Listing, error) {
 	results, err := readHeaders(ctx, store, names)
 	if err != nil {
 		return Listing{}, err
@@ -84,7 +84,7 @@ func listingOf(names []metadata.ObjectName, result func(i int) headerResult) (l 
 	for i, name := range names {
 		if r := result(i); r.err == nil {
 			l.Headers = append(l.Headers, r.head)
-		} else if !errors.Is(r.err, objects.ErrNotFound) {
+		} else if !errors.Is(r.err, objstore.ErrNotFound) {
 			l.Unreadable = append(l.Unreadable, UnreadableBackup{name, r.err})
 		}
 	}
@@ -94,8 +94,8 @@ func listingOf(names []metadata.ObjectName, result func(i int) headerResult) (l 
 
 // Walk calls the function each with the key and size of every piece, catalog and backup below dir,
 // in any order.
-func Walk(ctx context.Context, store objects.Store, dir string, each func(archive.Key, int64) error) error {
-	return store.List(ctx, dir, func(o objects.Object) error {
+func Walk(ctx context.Context, store objstore.Store, dir string, each func(archive.Key, int64) error) error {
+	return store.List(ctx, dir, func(o objstore.Object) error {
 		if k, ok := archive.ParseKey(o.Name); ok {
 			return each(k, o.Size)
 		}
@@ -104,7 +104,7 @@ func Walk(ctx context.Context, store objects.Store, dir string, each func(archiv
 }
 
 // ReadHeader reads only the header of a backup.
-func ReadHeader(ctx context.Context, store objects.Store, name metadata.ObjectName) (archive.BackupHeader, error) {
+func ReadHeader(ctx context.Context, store objstore.Store, name metadata.ObjectName) (archive.BackupHeader, error) {
 	head := make([]byte, archive.BackupHeaderBytes)
 	if err := store.GetRange(ctx, archive.BackupKey(name), 0, head); err != nil {
 		return archive.BackupHeader{}, err
@@ -113,7 +113,7 @@ func ReadHeader(ctx context.Context, store objects.Store, name metadata.ObjectNa
 }
 
 // Read reads a backup's object: its header, its metadata image and its partitions' offsets.
-func Read(ctx context.Context, store objects.Store, name metadata.ObjectName) (*archive.Backup, error) {
+func Read(ctx context.Context, store objstore.Store, name metadata.ObjectName) (*archive.Backup, error) {
 	object, err := store.Get(ctx, archive.BackupKey(name))
 	if err != nil {
 		return nil, err
@@ -124,9 +124,9 @@ func Read(ctx context.Context, store objects.Store, name metadata.ObjectName) (*
 // IsLost reports whether an error means that an object is missing, damaged, frozen or cannot be
 // decrypted, so that no retry helps.
 func IsLost(err error) bool {
-	return errors.As(err, new(*archive.CorruptionError)) || errors.Is(err, objects.ErrNotFound) ||
-		errors.Is(err, objects.ErrCorrupt) || errors.Is(err, objects.ErrColdStorage) ||
-		errors.Is(err, objects.ErrNoKey) || errors.Is(err, objects.ErrWrongKey)
+	return errors.As(err, new(*archive.CorruptionError)) || errors.Is(err, objstore.ErrNotFound) ||
+		errors.Is(err, objstore.ErrCorrupt) || errors.Is(err, objstore.ErrColdStorage) ||
+		errors.Is(err, objstore.ErrNoKey) || errors.Is(err, objstore.ErrWrongKey)
 }
 
 func ignoreLostObject(err error) error {
@@ -140,13 +140,13 @@ func ignoreLostObject(err error) error {
 func ForEachParallel(n int, do func(i int) error) error { return tasks.UntilError(parallel, n, do) }
 
 // List returns the backups in a store, oldest first, followed by those that cannot be read.
-func List(ctx context.Context, store objects.Store) ([]private.Backup, error) {
-	a, err := ListPage(ctx, store, private.ListBackupsRequest{})
+func List(ctx context.Context, store objstore.Store) ([]kctlmsg.Backup, error) {
+	a, err := ListPage(ctx, store, kctlmsg.ListBackupsRequest{})
 	return a.Backups, err
 }
 
 // ListPage answers a request for the list of backups.
-func ListPage(ctx context.Context, store objects.Store, q private.ListBackupsRequest) (a private.BackupList, err error) {
+func ListPage(ctx context.Context, store objstore.Store, q kctlmsg.ListBackupsRequest) (a kctlmsg.BackupList, err error) {
 	h, l := NewHistory(store), Listing{}
 	lineage, err := h.OwnerLineage(ctx)
 	if err != nil {
@@ -177,39 +177,39 @@ func ListPage(ctx context.Context, store objects.Store, q private.ListBackupsReq
 	return a, err
 }
 
-func (l Listing) describe(lineage archive.Lineage) []private.Backup {
-	list := make([]private.Backup, 0, len(l.Headers))
+func (l Listing) describe(lineage archive.Lineage) []kctlmsg.Backup {
+	list := make([]kctlmsg.Backup, 0, len(l.Headers))
 	for _, h := range l.Headers {
 		p := Describe(h)
 		p.Abandoned = lineage.IsAbandoned(h)
 		list = append(list, p)
 	}
 	for _, u := range l.Unreadable {
-		list = append(list, private.Backup{Name: archive.FormatName(u.Name), Error: u.Err.Error()})
+		list = append(list, kctlmsg.Backup{Name: archive.FormatName(u.Name), Error: u.Err.Error()})
 	}
 	return list
 }
 
 // Describe converts a backup's header into the form that kctl and the console show.
-func Describe(h archive.BackupHeader) private.Backup {
-	p := private.Backup{
+func Describe(h archive.BackupHeader) kctlmsg.Backup {
+	p := kctlmsg.Backup{
 		Name: archive.FormatName(h.Name), TimeMs: h.TimeMillis, ExpiresMs: h.ExpiresMillis, ClusterID: h.Cluster.String(),
 		Generation: int64(h.Name.Generation), Topics: int(h.Topics), Partitions: int(h.Partitions), Bytes: h.Bytes,
 		Partial: h.Partial,
 	}
 	switch {
 	case h.Deletion:
-		p.Lagging = []private.Note{{
+		p.Lagging = []kctlmsg.Note{{
 			Text: "this backup was created automatically when a topic was deleted, and contains only the data that " +
 				"had been uploaded by then",
 		}}
 	case h.Interim:
 		p.ExpiresMs = p.TimeMs // the next point replaces it
-		p.Lagging = []private.Note{{Text: "this is not a full backup; it only records the data that had already been uploaded"}}
+		p.Lagging = []kctlmsg.Note{{Text: "this is not a full backup; it only records the data that had already been uploaded"}}
 	case h.Lagging > 0:
-		p.Lagging = []private.Note{{Text: fmt.Sprintf("partitions that are missing their newest records: %d", h.Lagging)}}
+		p.Lagging = []kctlmsg.Note{{Text: fmt.Sprintf("partitions that are missing their newest records: %d", h.Lagging)}}
 	case h.Partial:
-		p.Lagging = []private.Note{{
+		p.Lagging = []kctlmsg.Note{{
 			Text: "either this backup depends on objects that were lost, or it may contain incomplete transactions " +
 				"because transactions ended while the backup was being taken",
 		}}

@@ -1,4 +1,4 @@
-package points
+package backupstore
 
 import (
 	"bytes"
@@ -24,7 +24,7 @@ import (
 // fixture is a cluster's image and store, with the topic "t".
 type fixture struct {
 	t           *testing.T
-	store       *objectstest.Memory
+	store       *objstoretest.Memory
 	im          *metadata.Image
 	random      uint64
 	dataObjects map[int32][]archive.DataObject
@@ -38,7 +38,7 @@ func inT(partition int32) metadata.PartitionID {
 }
 
 func newFixture(t *testing.T, partitions int, settings map[string]string) *fixture {
-	r := &fixture{t: t, store: objectstest.NewMemory(), im: metadata.Empty(), dataObjects: map[int32][]archive.DataObject{}, batches: 3}
+	r := &fixture{t: t, store: objstoretest.NewMemory(), im: metadata.Empty(), dataObjects: map[int32][]archive.DataObject{}, batches: 3}
 	r.apply(metadata.SetClusterID{ID: ours})
 	r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{9}}})
 	r.must(ClaimEmpty(t.Context(), r.store, ours))
@@ -112,9 +112,9 @@ func (r *fixture) flip(key string, at int) {
 }
 
 // verify sums up all steps.
-func (r *fixture) verify(deep bool) (sum private.VerifyBackupResponse, steps int) {
+func (r *fixture) verify(deep bool) (sum kctlmsg.VerifyBackupResponse, steps int) {
 	r.t.Helper()
-	for q := (private.VerifyBackupRequest{Deep: deep}); steps == 0 || q.Next != ""; steps++ {
+	for q := (kctlmsg.VerifyBackupRequest{Deep: deep}); steps == 0 || q.Next != ""; steps++ {
 		a, err := Verify(r.t.Context(), r.store, q)
 		r.must(err)
 		sum.Backup, sum.Objects, sum.Bytes = a.Backup, sum.Objects+a.Objects, sum.Bytes+a.Bytes
@@ -163,7 +163,7 @@ func TestVerifyReadsEverythingOnceInManySteps(t *testing.T) {
 		last := r.upload(39)
 		r.backUp(false)
 		r.flip(last, 2_400_000)
-		r.store.SetFault(objectstest.Fault{Delay: 700 * time.Millisecond})
+		r.store.SetFault(objstoretest.Fault{Delay: 700 * time.Millisecond})
 		a, steps := r.verify(true)
 		if steps < 5 || a.Bytes != a.Backup.Bytes || a.Objects != int64(101+a.Backup.Partitions) || len(a.Problems) != 1 {
 			t.Errorf("%d steps gave %+v", steps, a)
@@ -175,20 +175,20 @@ func TestVerifyFailsWhileStoreIsUnavailable(t *testing.T) {
 	r := newFixture(t, 1, nil)
 	obj := r.upload(0)
 	r.backUp(false)
-	r.store.SetFaults(func(q objectstest.Request) (f objectstest.Fault) {
+	r.store.SetFaults(func(q objstoretest.Request) (f objstoretest.Fault) {
 		if q.Name == obj {
-			f.Err = objectstest.ErrUnavailable
+			f.Err = objstoretest.ErrUnavailable
 		}
 		return f
 	})
-	if a, err := Verify(t.Context(), r.store, private.VerifyBackupRequest{Deep: true}); !errors.Is(err, objectstest.ErrUnavailable) {
+	if a, err := Verify(t.Context(), r.store, kctlmsg.VerifyBackupRequest{Deep: true}); !errors.Is(err, objstoretest.ErrUnavailable) {
 		t.Errorf("got %+v, %v", a, err)
 	}
 }
 
 func TestCorruptNewestBackupIsListedAndNotSkipped(t *testing.T) {
 	r := newFixture(t, 1, nil)
-	if _, err := Verify(t.Context(), r.store, private.VerifyBackupRequest{}); !errors.As(err, new(*archive.NotFoundError)) {
+	if _, err := Verify(t.Context(), r.store, kctlmsg.VerifyBackupRequest{}); !errors.As(err, new(*archive.NotFoundError)) {
 		t.Errorf("an empty store gave %v", err)
 	}
 	good := r.backUp(false)
@@ -204,18 +204,18 @@ func TestCorruptNewestBackupIsListedAndNotSkipped(t *testing.T) {
 		!strings.Contains(list[2].Error, key) {
 		t.Errorf("listed %+v, %v", list, err)
 	}
-	if _, err := Verify(t.Context(), r.store, private.VerifyBackupRequest{}); err == nil || !strings.Contains(err.Error(), key) {
+	if _, err := Verify(t.Context(), r.store, kctlmsg.VerifyBackupRequest{}); err == nil || !strings.Contains(err.Error(), key) {
 		t.Errorf("verify gave %v", err)
 	}
 }
 
 // steppedStore is a store that holds each request until the test lets it proceed.
 type steppedStore struct {
-	objects.Store
+	objstore.Store
 	turn chan struct{}
 }
 
-func (s steppedStore) Put(ctx context.Context, name string, b objects.Body) error {
+func (s steppedStore) Put(ctx context.Context, name string, b objstore.Body) error {
 	<-s.turn
 	return s.Store.Put(ctx, name, b)
 }
@@ -225,7 +225,7 @@ func (s steppedStore) Get(ctx context.Context, name string) ([]byte, error) {
 	return s.Store.Get(ctx, name)
 }
 
-func (s steppedStore) List(ctx context.Context, dir string, each func(objects.Object) error) error {
+func (s steppedStore) List(ctx context.Context, dir string, each func(objstore.Object) error) error {
 	<-s.turn
 	return s.Store.List(ctx, dir, each)
 }
@@ -240,7 +240,7 @@ func (s steppedStore) Delete(ctx context.Context, names ...string) error {
 func TestAtMostOneOfTwoClustersBecomesOwnerInAnyInterleaving(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for order := range 1 << 9 {
-			store, clusters := objectstest.NewMemory(), []uuid.UUID{ours, theirs}
+			store, clusters := objstoretest.NewMemory(), []uuid.UUID{ours, theirs}
 			turn, errs := []chan struct{}{make(chan struct{}), make(chan struct{})}, make([]error, 2)
 			for i, id := range clusters {
 				go func() {
@@ -261,7 +261,7 @@ func TestAtMostOneOfTwoClustersBecomesOwnerInAnyInterleaving(t *testing.T) {
 			if errs[0] != nil && errs[1] != nil { // both clusters have given up, so the next try wins
 				errs[0] = ClaimEmpty(t.Context(), store, ours)
 			}
-			owner, err := stored.ReadOwner(t.Context(), store)
+			owner, err := storereader.ReadOwner(t.Context(), store)
 			for i, id := range clusters {
 				if err != nil || (errs[i] == nil) != (owner.Cluster == id) || len(store.Names()) != 1 {
 					t.Fatalf("order %09b: errors %v, owner %v (%v), objects %v", order, errs, owner, err, store.Names())
@@ -272,10 +272,10 @@ func TestAtMostOneOfTwoClustersBecomesOwnerInAnyInterleaving(t *testing.T) {
 }
 
 func TestUnconfirmedOwnerWriteBlocksOtherClusters(t *testing.T) {
-	store := objectstest.NewMemory()
-	store.SetFaults(func(q objectstest.Request) (f objectstest.Fault) {
-		if q.Op == objects.Put && q.Name == archive.OwnerKey {
-			f.Err = objectstest.ErrUnavailable
+	store := objstoretest.NewMemory()
+	store.SetFaults(func(q objstoretest.Request) (f objstoretest.Fault) {
+		if q.Op == objstore.Put && q.Name == archive.OwnerKey {
+			f.Err = objstoretest.ErrUnavailable
 		}
 		return f
 	})
@@ -351,13 +351,13 @@ func TestClaimOfEmptyStoreDiscardsNoTieredRecords(t *testing.T) {
 	for _, tiered := range []bool{false, true} {
 		r := newFixture(t, 1, map[string]string{"remote.storage.enable": fmt.Sprint(tiered)})
 		r.upload(0)
-		plan, err := PlanClaim(t.Context(), objectstest.NewMemory(), r.im, false)
+		plan, err := PlanClaim(t.Context(), objstoretest.NewMemory(), r.im, false)
 		cleared := len(plan.Adopt) == 1 && !plan.Adopt[0].Pointer.Exists()
 		if err != nil || len(plan.Notes) != 1 || tiered && len(plan.Adopt) > 0 || !tiered && !cleared {
 			t.Errorf("tiered %v: planned %+v, %v", tiered, plan, err)
 		}
 		r.apply(metadata.ReleaseStoreOwnership{}) // the pointer may be out of date now, so it cannot name what is lost
-		_, err = PlanClaim(t.Context(), objectstest.NewMemory(), r.im, false)
+		_, err = PlanClaim(t.Context(), objstoretest.NewMemory(), r.im, false)
 		if tiered != strings.Contains(fmt.Sprint(err), "tiered records of t-0") {
 			t.Errorf("tiered %v: after a recovery, got %v", tiered, err)
 		}
@@ -425,11 +425,11 @@ func TestVerifyDetectsMissingOldEncryptionKey(t *testing.T) {
 		r.upload(0)
 	}
 	r.backUp(false)
-	dropped, err := objects.ParseKeys(strings.Repeat("1", 64))
+	dropped, err := objstore.ParseKeys(strings.Repeat("1", 64))
 	r.must(err)
-	content := objects.Bytes(r.store.Raw(obj))
+	content := objstore.Bytes(r.store.Raw(obj))
 	r.store.SetRaw(obj, nil)
-	r.must(objects.New(r.store.Backend(), objects.Options{Keys: dropped}).Put(t.Context(), obj, content))
+	r.must(objstore.New(r.store.Backend(), objstore.Options{Keys: dropped}).Put(t.Context(), obj, content))
 	if a, _ := r.verify(false); len(a.Problems) != 1 || !strings.Contains(a.Problems[0].Text, "karst.store.key") {
 		t.Errorf("verify gave %+v", a)
 	}
@@ -439,14 +439,14 @@ func TestBackupDeletedDuringVerifyIsNotReportedCorrupt(t *testing.T) {
 	r := newFixture(t, 1, nil)
 	obj := r.upload(0)
 	backup := archive.BackupKey(r.backUp(false).Name)
-	r.store.SetFaults(func(q objectstest.Request) (none objectstest.Fault) {
+	r.store.SetFaults(func(q objstoretest.Request) (none objstoretest.Fault) {
 		if q.Name == obj {
 			r.store.SetRaw(backup, nil)
 			r.store.SetRaw(obj, nil)
 		}
 		return none
 	})
-	if a, err := Verify(t.Context(), r.store, private.VerifyBackupRequest{}); !errors.As(err, new(*archive.NotFoundError)) {
+	if a, err := Verify(t.Context(), r.store, kctlmsg.VerifyBackupRequest{}); !errors.As(err, new(*archive.NotFoundError)) {
 		t.Errorf("got %+v, %v", a, err)
 	}
 }
@@ -490,14 +490,14 @@ func TestDeepVerifySkipsDataObjectsReadForPreviousBackup(t *testing.T) {
 	first := r.backUp(false)
 	r.upload(0)
 	second := r.backUp(false)
-	q := private.VerifyBackupRequest{Backup: archive.FormatName(first.Name), Deep: true}
+	q := kctlmsg.VerifyBackupRequest{Backup: archive.FormatName(first.Name), Deep: true}
 	a, err := Verify(t.Context(), r.store, q)
 	r.must(err)
-	before := r.store.Bytes(objects.Get)
+	before := r.store.Bytes(objstore.Get)
 	q.Backup, q.After, q.CorruptObjects = archive.FormatName(second.Name), q.Backup, a.CorruptObjects
 	a, err = Verify(t.Context(), r.store, q)
 	r.must(err)
-	dataObjects := (r.store.Bytes(objects.Get) - before) / r.dataObjects[0][0].Bytes
+	dataObjects := (r.store.Bytes(objstore.Get) - before) / r.dataObjects[0][0].Bytes
 	if dataObjects != 2 || len(a.CorruptObjects) != 1 || a.CorruptObjects[0] != corrupt || a.Bytes != second.Bytes {
 		t.Errorf("read %d pieces, want the damaged and the new one: %+v", dataObjects, a)
 	}
@@ -511,7 +511,7 @@ func TestQuickVerifyReadsDataObjectMarkedCorrupt(t *testing.T) {
 	key, _ := archive.ParseKey(obj)
 	r.store.SetRaw(archive.CorruptionMarkKey(key), []byte("a checksum is wrong"))
 	for problems := range 2 {
-		a, err := Verify(t.Context(), r.store, private.VerifyBackupRequest{})
+		a, err := Verify(t.Context(), r.store, kctlmsg.VerifyBackupRequest{})
 		if err != nil || len(a.Problems) != problems {
 			t.Errorf("got %+v and %v, want %d problems", a, err, problems)
 		}

@@ -1,4 +1,4 @@
-package points
+package backupstore
 
 import (
 	"context"
@@ -23,7 +23,7 @@ const claimsPrefix = "claims/"
 // Some stores ignore conditional writes, so CompareAndSwapOwner follows Dekker's algorithm. It writes a flag
 // object, lists the flags of other clusters, and only then reads the owner. The flag stays until
 // the owner is written for certain, because a PUT that has failed may still take effect.
-func CompareAndSwapOwner(ctx context.Context, store objects.Store, previous, next archive.Owner) error {
+func CompareAndSwapOwner(ctx context.Context, store objstore.Store, previous, next archive.Owner) error {
 	// Each ownership generation has its own folder of flag objects. So the flag of a cluster that
 	// crashed at this step blocks no other cluster after the next change of owner.
 	dir := fmt.Sprintf("%s%d/", claimsPrefix, previous.Generation)
@@ -31,11 +31,11 @@ func CompareAndSwapOwner(ctx context.Context, store objects.Store, previous, nex
 	// Each try names its flag object anew, so that a delayed DELETE from an earlier try cannot remove
 	// the new flag.
 	flag := own + rand.Text() + ".claim"
-	if err := store.Put(ctx, flag, objects.Bytes(next.Encode())); err != nil {
+	if err := store.Put(ctx, flag, objstore.Bytes(next.Encode())); err != nil {
 		return err
 	}
 	flags, rival := []string{flag}, ""
-	if err := store.List(ctx, dir, func(o objects.Object) error {
+	if err := store.List(ctx, dir, func(o objstore.Object) error {
 		if !strings.HasPrefix(o.Name, own) {
 			rival = o.Name
 		} else if o.Name != flag {
@@ -45,7 +45,7 @@ func CompareAndSwapOwner(ctx context.Context, store objects.Store, previous, nex
 	}); err != nil {
 		return err
 	}
-	owner, err := stored.ReadOwner(ctx, store)
+	owner, err := storereader.ReadOwner(ctx, store)
 	switch {
 	case err != nil:
 		return err
@@ -58,7 +58,7 @@ func CompareAndSwapOwner(ctx context.Context, store objects.Store, previous, nex
 		flags, err = flags[:1], archive.Rejectedf(
 			"another cluster is claiming the object store; if no other cluster exists, delete the object %s", rival)
 	default:
-		if err := store.Put(ctx, archive.OwnerKey, objects.Bytes(next.Encode())); err != nil {
+		if err := store.Put(ctx, archive.OwnerKey, objstore.Bytes(next.Encode())); err != nil {
 			return err
 		}
 	}
@@ -67,7 +67,7 @@ func CompareAndSwapOwner(ctx context.Context, store objects.Store, previous, nex
 }
 
 // HasData reports whether the store has a piece, a catalog or a backup below dir.
-func HasData(ctx context.Context, store objects.Store, dir string) (bool, error) {
+func HasData(ctx context.Context, store objstore.Store, dir string) (bool, error) {
 	found := errors.New("the object store is not empty")
 	err := Walk(ctx, store, dir, func(archive.Key, int64) error { return found })
 	if errors.Is(err, found) {

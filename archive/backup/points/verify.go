@@ -1,4 +1,4 @@
-package points
+package backupstore
 
 import (
 	"context"
@@ -34,10 +34,10 @@ const (
 // answer's backup and Next, until Next is empty. Nothing is remembered between calls, so any broker
 // can continue. Missing or damaged objects are reported in Problems. An error means that the check
 // could not be made.
-func Verify(ctx context.Context, store objects.Store, q private.VerifyBackupRequest) (private.VerifyBackupResponse, error) {
+func Verify(ctx context.Context, store objstore.Store, q kctlmsg.VerifyBackupRequest) (kctlmsg.VerifyBackupResponse, error) {
 	backup, err := findBackup(ctx, store, q.Backup)
 	if err != nil {
-		return private.VerifyBackupResponse{}, err
+		return kctlmsg.VerifyBackupResponse{}, err
 	}
 	var parts []*verifiedPartition
 	for id, pointer := range backup.Pointers() {
@@ -53,14 +53,14 @@ func Verify(ctx context.Context, store objects.Store, q private.VerifyBackupRequ
 	}
 	if q.Next != "" {
 		if _, err := fmt.Sscanf(q.Next, "%d/%d", &v.part, &v.span); err != nil || v.part < 0 || v.span < 0 {
-			return private.VerifyBackupResponse{}, archive.Rejectedf(
+			return kctlmsg.VerifyBackupResponse{}, archive.Rejectedf(
 				"cannot continue the verification: the client sent the invalid continuation token %q", q.Next)
 		}
 	}
 	v.resp.Backup = describeWithLagging(backup)
 	for until := time.Now().Add(verifyStepTime); v.part < len(parts); {
 		if err := v.checkNextSpans(ctx); err != nil {
-			return private.VerifyBackupResponse{}, err
+			return kctlmsg.VerifyBackupResponse{}, err
 		}
 		if v.part < len(parts) && (time.Now().After(until) || len(v.resp.Problems) >= maxProblems) {
 			v.resp.Next = fmt.Sprintf("%d/%d", v.part, v.span)
@@ -69,8 +69,8 @@ func Verify(ctx context.Context, store objects.Store, q private.VerifyBackupRequ
 	}
 	if len(v.resp.Problems) > 0 {
 		// The backup may have expired meanwhile: garbage collection deletes it before its objects.
-		if _, err := ReadHeader(ctx, store, backup.Name); errors.Is(err, objects.ErrNotFound) {
-			return private.VerifyBackupResponse{}, NotFound(v.resp.Backup.Name)
+		if _, err := ReadHeader(ctx, store, backup.Name); errors.Is(err, objstore.ErrNotFound) {
+			return kctlmsg.VerifyBackupResponse{}, NotFound(v.resp.Backup.Name)
 		}
 	}
 	return v.resp, nil
@@ -78,7 +78,7 @@ func Verify(ctx context.Context, store objects.Store, q private.VerifyBackupRequ
 
 // findBackup reads the backup that text names. If text is empty, it reads the newest complete
 // backup.
-func findBackup(ctx context.Context, store objects.Store, text string) (*archive.Backup, error) {
+func findBackup(ctx context.Context, store objstore.Store, text string) (*archive.Backup, error) {
 	if text == "" {
 		l, err := NewestComplete(ctx, store)
 		if err != nil {
@@ -98,7 +98,7 @@ func findBackup(ctx context.Context, store objects.Store, text string) (*archive
 		return nil, err
 	}
 	backup, err := Read(ctx, store, name)
-	if errors.Is(err, objects.ErrNotFound) {
+	if errors.Is(err, objstore.ErrNotFound) {
 		return nil, NotFound(text)
 	}
 	return backup, err
@@ -106,11 +106,11 @@ func findBackup(ctx context.Context, store objects.Store, text string) (*archive
 
 // describeWithLagging is like Describe, and also names the first partitions that lack their newest
 // records.
-func describeWithLagging(p *archive.Backup) private.Backup {
+func describeWithLagging(p *archive.Backup) kctlmsg.Backup {
 	d := Describe(p.BackupHeader)
 	for _, c := range p.Ranges {
 		if t, ok := p.Image.TopicByID(c.Topic); ok && c.Lagging && len(d.Lagging) <= maxProblems {
-			d.Lagging = append(d.Lagging, private.Note{
+			d.Lagging = append(d.Lagging, kctlmsg.Note{
 				Topic: t.Name, Text: fmt.Sprintf("%s-%d ends at offset %d", t.Name, c.Partition, c.End),
 			})
 		}
@@ -121,7 +121,7 @@ func describeWithLagging(p *archive.Backup) private.Backup {
 // verifier is the state of one call of Verify. The fields part and span are its position: the index
 // of a partition, and of a span in that partition.
 type verifier struct {
-	store      objects.Store
+	store      objstore.Store
 	deep       bool
 	parts      []*verifiedPartition
 	part, span int
@@ -129,12 +129,12 @@ type verifier struct {
 	// order.
 	after   *archive.Backup
 	corrupt []string
-	resp    private.VerifyBackupResponse
+	resp    kctlmsg.VerifyBackupResponse
 }
 
 // verifiedPartition is one partition of the backup that is being verified.
 type verifiedPartition struct {
-	stored.Partition
+	storereader.Partition
 	topic   string
 	pointer metadata.ArchivePointer
 	spans   []span // nil until the partition's catalog is read; then never empty
@@ -180,10 +180,10 @@ func (v *verifier) checkNextSpans(ctx context.Context) error {
 	for _, s := range spans {
 		v.resp.Objects, v.resp.Bytes = v.resp.Objects+s.objects, v.resp.Bytes+s.bytes
 		for i, p := range s.problems {
-			if key := p.object.String(); !slices.Contains(v.resp.CorruptObjects, key) && len(v.resp.CorruptObjects) < private.MaxCorruptObjects {
+			if key := p.object.String(); !slices.Contains(v.resp.CorruptObjects, key) && len(v.resp.CorruptObjects) < kctlmsg.MaxCorruptObjects {
 				v.resp.CorruptObjects = append(v.resp.CorruptObjects, key)
 			}
-			n := private.Note{Topic: s.part.topic, Text: fmt.Sprintf("%s-%d: %v", s.part.topic, s.part.ID.Partition, p.err)}
+			n := kctlmsg.Note{Topic: s.part.topic, Text: fmt.Sprintf("%s-%d: %v", s.part.topic, s.part.ID.Partition, p.err)}
 			// Several spans of one piece may report the same damaged index.
 			if i < maxProblems && !slices.Contains(v.resp.Problems, n) {
 				v.resp.Problems = append(v.resp.Problems, n)
@@ -257,10 +257,10 @@ const samples = 4
 // of all pieces with a listing of the store. It also reads a byte of the oldest piece and of a few
 // more, to test their encryption keys: the catalog has the newest key, so reading the catalog does
 // not show that an older key is gone. A piece that was found damaged before is read whole.
-func CheckDataObjects(ctx context.Context, store objects.Store, id metadata.PartitionID, dataObjects []archive.DataObject,
+func CheckDataObjects(ctx context.Context, store objstore.Store, id metadata.PartitionID, dataObjects []archive.DataObject,
 ) (problems []error, _ error) {
 	sizes, marked := map[archive.Key]int64{}, map[archive.Key]bool{}
-	if err := store.List(ctx, archive.PartitionPrefix(id), func(o objects.Object) error {
+	if err := store.List(ctx, archive.PartitionPrefix(id), func(o objstore.Object) error {
 		if k, ok := archive.ParseKey(o.Name); ok {
 			sizes[k] = o.Size
 		} else if k, ok := archive.ParseCorruptionMark(o.Name); ok {
@@ -275,13 +275,13 @@ func CheckDataObjects(ctx context.Context, store objects.Store, id metadata.Part
 		key := archive.Key{Kind: archive.KindDataObject, Partition: id, Name: obj.Name}
 		switch size, listed := sizes[key]; {
 		case !listed:
-			problems[i] = fmt.Errorf("%s with offsets %d to %d: %w", key, obj.Start, obj.End-1, objects.ErrNotFound)
+			problems[i] = fmt.Errorf("%s with offsets %d to %d: %w", key, obj.Start, obj.End-1, objstore.ErrNotFound)
 		case size != obj.ObjectBytes():
 			problems[i] = &archive.CorruptionError{
 				Key: key.String(), Reason: fmt.Sprintf("its size is %d bytes, expected %d", size, obj.ObjectBytes()),
 			}
 		case marked[key]: // somebody may have brought the object back since
-			problems[i] = stored.Partition{Store: store, ID: id}.Check(ctx, obj)
+			problems[i] = storereader.Partition{Store: store, ID: id}.Check(ctx, obj)
 		case i%(len(dataObjects)/samples+1) == 0:
 			problems[i] = store.GetRange(ctx, key.String(), size-1, make([]byte, 1))
 		}

@@ -17,23 +17,23 @@ import (
 )
 
 // chooser finds the backups that a request asks for, and reads them into its backupReader. It reads
-// only the headers near those backups; see points.History.
+// only the headers near those backups; see backupstore.History.
 type chooser struct {
 	*backupReader
-	q private.RestoreRequest
+	q kctlmsg.RestoreRequest
 	// all has every backup, and history those on line, the descent of the store's owner.
-	all, history *points.History
+	all, history *backupstore.History
 	lineage      archive.Lineage
 
-	points.Listing                               // the backups near the chosen one
-	corrupt        map[metadata.ObjectName]error // backups with an intact header whose rest is lost
-	tried          map[plan.Choice]bool          // choices that lack the topic
-	searchDeadline time.Time                     // ends the search for the topic
+	backupstore.Listing                               // the backups near the chosen one
+	corrupt             map[metadata.ObjectName]error // backups with an intact header whose rest is lost
+	tried               map[plan.Choice]bool          // choices that lack the topic
+	searchDeadline      time.Time                     // ends the search for the topic
 }
 
-func newChooser(src *backupReader, q private.RestoreRequest) *chooser {
+func newChooser(src *backupReader, q kctlmsg.RestoreRequest) *chooser {
 	return &chooser{
-		backupReader: src, q: q, all: points.NewHistory(src.store),
+		backupReader: src, q: q, all: backupstore.NewHistory(src.store),
 		corrupt: map[metadata.ObjectName]error{}, tried: map[plan.Choice]bool{},
 	}
 }
@@ -48,18 +48,18 @@ func (c *chooser) choose(ctx context.Context) (err error) {
 	}
 	c.history = c.all.WithinLineage(c.lineage)
 	if c.q.Backup == "" || c.q.Exact {
-		_, err := c.history.Search(ctx, c.q.AtMs, func(w points.Window) (bool, error) { return c.chooseIn(ctx, w) })
+		_, err := c.history.Search(ctx, c.q.AtMs, func(w backupstore.Window) (bool, error) { return c.chooseIn(ctx, w) })
 		return err
 	}
-	w := points.Window{HasOldest: true, HasNewest: true}
+	w := backupstore.Window{HasOldest: true, HasNewest: true}
 	if name, ok := archive.ParseName(c.q.Backup); ok {
-		switch head, err := points.ReadHeader(ctx, c.store, name); {
+		switch head, err := backupstore.ReadHeader(ctx, c.store, name); {
 		case err == nil:
 			w.Headers = append(w.Headers, head)
-		case !points.IsLost(err):
+		case !backupstore.IsLost(err):
 			return err
-		case !errors.Is(err, objects.ErrNotFound):
-			w.Unreadable = append(w.Unreadable, points.UnreadableBackup{Name: name, Err: err})
+		case !errors.Is(err, objstore.ErrNotFound):
+			w.Unreadable = append(w.Unreadable, backupstore.UnreadableBackup{Name: name, Err: err})
 		}
 	}
 	_, err = c.chooseIn(ctx, w)
@@ -67,11 +67,11 @@ func (c *chooser) choose(ctx context.Context) (err error) {
 }
 
 // chooseIn returns false and no error if the window is too small for a decision.
-func (c *chooser) chooseIn(ctx context.Context, w points.Window) (bool, error) {
-	c.Listing = points.Listing{Unreadable: slices.Clone(w.Unreadable)}
+func (c *chooser) chooseIn(ctx context.Context, w backupstore.Window) (bool, error) {
+	c.Listing = backupstore.Listing{Unreadable: slices.Clone(w.Unreadable)}
 	for _, h := range w.Headers {
 		if err := c.corrupt[h.Name]; err != nil {
-			c.Unreadable = append(c.Unreadable, points.UnreadableBackup{Name: h.Name, Err: err})
+			c.Unreadable = append(c.Unreadable, backupstore.UnreadableBackup{Name: h.Name, Err: err})
 		} else {
 			c.Headers = append(c.Headers, h)
 		}
@@ -94,7 +94,7 @@ func (c *chooser) chooseIn(ctx context.Context, w points.Window) (bool, error) {
 				"when the topic existed",
 				c.q.Topic)
 		}
-		if name, err := c.read(ctx, choice, c.q.AtMs); points.IsLost(err) {
+		if name, err := c.read(ctx, choice, c.q.AtMs); backupstore.IsLost(err) {
 			c.corrupt[name] = err
 			return c.chooseIn(ctx, w)
 		} else if err != nil {
@@ -103,7 +103,7 @@ func (c *chooser) chooseIn(ctx context.Context, w points.Window) (bool, error) {
 		if t, ok := c.Topic(c.q.Topic); c.q.Topic == "" || ok && t.HasArchive() {
 			return true, c.checkSkipped()
 		}
-		c.tried[choice], c.searchDeadline = true, cmp.Or(c.searchDeadline, time.Now().Add(private.Timeout))
+		c.tried[choice], c.searchDeadline = true, cmp.Or(c.searchDeadline, time.Now().Add(kctlmsg.Timeout))
 	}
 	if !w.HasOldest {
 		return false, nil
@@ -112,8 +112,8 @@ func (c *chooser) chooseIn(ctx context.Context, w points.Window) (bool, error) {
 }
 
 // skipped returns the unreadable backups from chosen on that the request may mean.
-func (c *chooser) skipped(chosen metadata.Stamp) []points.UnreadableBackup {
-	return slices.DeleteFunc(slices.Clone(c.Unreadable), func(u points.UnreadableBackup) bool {
+func (c *chooser) skipped(chosen metadata.Stamp) []backupstore.UnreadableBackup {
+	return slices.DeleteFunc(slices.Clone(c.Unreadable), func(u backupstore.UnreadableBackup) bool {
 		// A backup that follows one from after the requested time is after that time too.
 		return u.Name.Compare(chosen) < 0 || slices.ContainsFunc(c.Headers, func(h archive.BackupHeader) bool {
 			return c.q.AtMs != 0 && h.TimeMillis > c.q.AtMs && h.Name.Compare(u.Name.Stamp) < 0
@@ -143,13 +143,13 @@ func (c *chooser) explain(err error) error {
 	return c.withAbandonedHint(err)
 }
 
-func (c *chooser) unreadableError(u points.UnreadableBackup) error {
+func (c *chooser) unreadableError(u backupstore.UnreadableBackup) error {
 	return archive.Rejectedf("backup %s cannot be read: %v; fix the problem, or specify another backup",
 		archive.FormatName(u.Name), u.Err)
 }
 
 func isKeyMissing(err error) bool {
-	return errors.Is(err, objects.ErrNoKey) || errors.Is(err, objects.ErrWrongKey)
+	return errors.Is(err, objstore.ErrNoKey) || errors.Is(err, objstore.ErrWrongKey)
 }
 
 // readPlanInput chooses the backups, and reads into in what else the plan needs from the store.
@@ -169,7 +169,7 @@ func (c *chooser) readPlanInput(ctx context.Context, in *plan.Input) error {
 	}
 	if plan.TakesOverNewest(c.q) || in.Skipped != nil && c.q.AtMs == 0 {
 		var err error
-		if in.LaterUploads, err = points.FindLaterUploads(ctx, c.store, c.Base); err != nil {
+		if in.LaterUploads, err = backupstore.FindLaterUploads(ctx, c.store, c.Base); err != nil {
 			return err
 		}
 	}
@@ -186,7 +186,7 @@ func (c *chooser) readPlanInput(ctx context.Context, in *plan.Input) error {
 
 // readNewest reads what the store's newest backups say about leader epochs and generations.
 func (c *chooser) readNewest(ctx context.Context, in *plan.Input) error {
-	w, err := c.all.Search(ctx, 0, func(w points.Window) (bool, error) { return len(w.Headers) > 0, nil })
+	w, err := c.all.Search(ctx, 0, func(w backupstore.Window) (bool, error) { return len(w.Headers) > 0, nil })
 	if err != nil || len(w.Headers) == 0 {
 		return err
 	}
@@ -198,10 +198,10 @@ func (c *chooser) readNewest(ctx context.Context, in *plan.Input) error {
 	if newest.Name == c.Last().Name {
 		return nil
 	}
-	p, err := points.Read(ctx, c.store, newest.Name)
+	p, err := backupstore.Read(ctx, c.store, newest.Name)
 	if err == nil {
 		in.Newest = p.Image
-	} else if points.IsLost(err) { // a damaged newest backup must not keep an older one from being restored
+	} else if backupstore.IsLost(err) { // a damaged newest backup must not keep an older one from being restored
 		return nil
 	}
 	return err
@@ -216,14 +216,14 @@ const earlierTopicLookback = 1024
 // backups that are 1, 2, 4, 8 and so on before the chosen one, and then bisects the last step. It
 // skips unreadable backups.
 func (c *chooser) findEarlierTopic(ctx context.Context) (found *archive.BackupHeader) {
-	ctx, cancel := context.WithTimeout(ctx, private.Timeout/4)
+	ctx, cancel := context.WithTimeout(ctx, kctlmsg.Timeout/4)
 	defer cancel()
 	chosen, _ := c.Topic(c.q.Topic)
 	names, _ := c.history.Before(ctx, chosen.Backup.Name, earlierTopicLookback) // empty after an error
 	try := func(back int) bool {
-		p, err := points.Read(ctx, c.store, names[max(0, len(names)-back)])
+		p, err := backupstore.Read(ctx, c.store, names[max(0, len(names)-back)])
 		for ; err == nil && p.Deletion && !c.q.Partial && back < len(names); back++ { // it displaces no backup
-			p, err = points.Read(ctx, c.store, names[len(names)-back-1])
+			p, err = backupstore.Read(ctx, c.store, names[len(names)-back-1])
 		}
 		if err != nil {
 			return false
@@ -267,7 +267,7 @@ func (c *chooser) warnAboutAbandoned(ctx context.Context, in *plan.Input) error 
 	if c.q.Backup != "" || !c.history.SkippedAbandoned() {
 		return nil
 	}
-	w, err := c.all.Search(ctx, c.q.AtMs, func(w points.Window) (bool, error) { return len(w.Headers) > 0, nil })
+	w, err := c.all.Search(ctx, c.q.AtMs, func(w backupstore.Window) (bool, error) { return len(w.Headers) > 0, nil })
 	if h, ok := archive.ChooseBackup(w.Headers, c.q.AtMs, c.q.Partial); ok && c.lineage.IsAbandoned(h) {
 		warn("A newer backup was skipped because it is abandoned: a takeover or `kctl store claim` continued from an "+
 			"earlier state. To restore that backup instead, use --point %s.", h)

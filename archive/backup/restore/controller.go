@@ -53,11 +53,11 @@ type progress struct {
 	step      string
 	leftBytes int64 // -1: unknown
 	plan.Counts
-	problems []private.Note
+	problems []kctlmsg.Note
 }
 
 // copyToStatus copies the progress into the status of a restore. p may be nil.
-func (p *progress) copyToStatus(a *private.RestoreStatus) {
+func (p *progress) copyToStatus(a *kctlmsg.RestoreStatus) {
 	if p != nil {
 		a.Step, a.LeftBytes, a.Ingesting, a.Errors = p.step, min(p.leftBytes, a.Bytes), p.Ingesting, slices.Clone(p.problems)
 	}
@@ -94,7 +94,7 @@ func (a *attempt) runNextStep(ctx context.Context) (acted bool, _ error) {
 	}
 	err := a.executeStep(ctx, step, im, topics)
 	if err != nil && ctx.Err() == nil {
-		p.problems = append(slices.Clip(p.problems), private.Note{Text: err.Error()})
+		p.problems = append(slices.Clip(p.problems), kctlmsg.Note{Text: err.Error()})
 		a.failIfPermanent(ctx, "", err)
 	}
 	a.lastProgress.Store(&p)
@@ -131,7 +131,7 @@ func (a *attempt) collectProgress(ctx context.Context, r *metadata.Restore, im *
 		name := r.Topics[at.Topic].Name
 		if problem != "" && len(p.problems) < maxProblems {
 			text := fmt.Sprintf("%s-%d: %s", name, at.Partition, problem)
-			p.problems = append(p.problems, private.Note{Topic: name, Text: text})
+			p.problems = append(p.problems, kctlmsg.Note{Topic: name, Text: text})
 		}
 		if partition.Ingest.AcceptsBatches() {
 			p.add(report)
@@ -204,7 +204,7 @@ func (a *attempt) takeOverStore(ctx context.Context) error {
 	if owner != mine && owner.Generation >= mine.Generation {
 		return archive.Rejectedf("cluster %s has taken over the object store in the meantime", owner.Cluster)
 	}
-	if err := points.CompareAndSwapOwner(ctx, src.store, owner, mine); err != nil {
+	if err := backupstore.CompareAndSwapOwner(ctx, src.store, owner, mine); err != nil {
 		return err
 	}
 	return a.proposeChange(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error {
@@ -276,9 +276,9 @@ func (a *attempt) writeFirstBackup(ctx context.Context, r *metadata.Restore) err
 	if err := a.o.WriteBackup(ctx); err != nil {
 		return err
 	}
-	origin, err := points.OriginOfTakeOver(ctx, a.o.Store, r, a.o.Quorum.Image())
+	origin, err := backupstore.OriginOfTakeOver(ctx, a.o.Store, r, a.o.Quorum.Image())
 	if err == nil {
-		err = points.WriteOrigin(ctx, a.o.Store, origin)
+		err = backupstore.WriteOrigin(ctx, a.o.Store, origin)
 	}
 	if err != nil {
 		return err

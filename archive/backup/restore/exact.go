@@ -22,7 +22,7 @@ var errCompacted = errors.New("compaction has removed records")
 // the offsets of groups it only warns: an older offset repeats records, and loses none.
 func (c *chooser) checkExact(ctx context.Context, in *plan.Input) error {
 	for _, t := range c.CompactedTopics(c.q.Topic) {
-		err := points.ForEachParallel(len(t.Partitions), func(i int) error { return c.checkUncompacted(ctx, c.RangesOf(t.ID, int32(i))) })
+		err := backupstore.ForEachParallel(len(t.Partitions), func(i int) error { return c.checkUncompacted(ctx, c.RangesOf(t.ID, int32(i))) })
 		switch {
 		case !errors.Is(err, errCompacted):
 			if err != nil {
@@ -55,7 +55,7 @@ func (c *chooser) checkUncompacted(ctx context.Context, part plan.PartitionRange
 		return nil
 	}})
 	switch {
-	case errors.Is(err, errPastRestoreTime) || points.IsLost(err): // the copy meets a lost object too, and names it
+	case errors.Is(err, errPastRestoreTime) || backupstore.IsLost(err): // the copy meets a lost object too, and names it
 		return nil
 	case err == nil && next < span.End:
 		return errCompacted

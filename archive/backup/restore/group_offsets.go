@@ -71,7 +71,7 @@ func (a *attempt) commitOffsetsAndOpen(ctx context.Context, r *metadata.Restore,
 
 // missingGroupSettings names the settings that groups have in the backup and lack here. They are
 // not restored, because they also apply to the other topics that a group reads.
-func missingGroupSettings(groups []extras.RestoredGroup, backup, here *metadata.Image) (notes []string) {
+func missingGroupSettings(groups []metasync.RestoredGroup, backup, here *metadata.Image) (notes []string) {
 	for _, g := range groups {
 		r := metadata.Resource{Type: metadata.ResourceGroup, Name: g.ID}
 		var missing []string
@@ -110,19 +110,19 @@ func (a *attempt) recordLostOffsets(ctx context.Context, losses []offsetsLoss) e
 // readGroupOffsets reads from the backup the offsets that groups had in a topic. The result uses
 // the name under which the topic is restored.
 func (s *backupReader) readGroupOffsets(ctx context.Context, restored metadata.RestoredTopic,
-) ([]extras.RestoredGroup, []offsetsLoss, error) {
+) ([]metasync.RestoredGroup, []offsetsLoss, error) {
 	topic, ok := s.Main().Image.TopicByID(restored.Source)
 	if !ok {
 		topic, _ = s.Last().Image.TopicByID(restored.Source)
 	}
-	found := groupOffsets{name: restored.Name, byGroup: map[groupKey]*extras.RestoredGroup{}}
+	found := groupOffsets{name: restored.Name, byGroup: map[groupKey]*metasync.RestoredGroup{}}
 	for _, name := range []string{metadata.OffsetsTopic, metadata.ShareStateTopic} {
 		read := found.readCommitted
 		if name == metadata.ShareStateTopic {
 			read = found.readShareGroups
 		}
 		if t, ok := s.Topic(name); ok {
-			if err := points.ForEachParallel(len(t.Partitions), func(i int) error {
+			if err := backupstore.ForEachParallel(len(t.Partitions), func(i int) error {
 				return read(topic, func(each func(batch.Batch) error) error {
 					gaps, err := s.replay(ctx, s.RangesOf(t.ID, int32(i)), each)
 					found.addLosses(name, int32(i), gaps)
@@ -133,11 +133,11 @@ func (s *backupReader) readGroupOffsets(ctx context.Context, restored metadata.R
 			}
 		}
 	}
-	var groups []extras.RestoredGroup
+	var groups []metasync.RestoredGroup
 	for _, g := range found.byGroup {
 		groups = append(groups, *g)
 	}
-	slices.SortFunc(groups, func(a, b extras.RestoredGroup) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortFunc(groups, func(a, b metasync.RestoredGroup) int { return cmp.Compare(a.ID, b.ID) })
 	return groups, found.losses, nil
 }
 
@@ -169,7 +169,7 @@ type groupKey struct {
 type groupOffsets struct {
 	name    string // the name under which the topic is restored
 	mu      sync.Mutex
-	byGroup map[groupKey]*extras.RestoredGroup
+	byGroup map[groupKey]*metasync.RestoredGroup
 	losses  []offsetsLoss
 }
 
@@ -185,7 +185,7 @@ func (o *groupOffsets) add(k groupKey, partition int32, p mirror.Position, finis
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.byGroup[k] == nil {
-		o.byGroup[k] = &extras.RestoredGroup{ID: k.id, Share: k.share, Offsets: map[group.TopicPartition]mirror.Position{}}
+		o.byGroup[k] = &metasync.RestoredGroup{ID: k.id, Share: k.share, Offsets: map[group.TopicPartition]mirror.Position{}}
 	}
 	o.byGroup[k].Finished += finished
 	o.byGroup[k].Offsets[group.TopicPartition{Topic: o.name, Partition: partition}] = p

@@ -61,7 +61,7 @@ func TestCommittedGroupOffsetsAreRestored(t *testing.T) {
 		old.backUp()
 
 		var got []string
-		r.commitGroups = func(groups []extras.RestoredGroup) []*wire.PbGroupCopied {
+		r.commitGroups = func(groups []metasync.RestoredGroup) []*wire.PbGroupCopied {
 			for _, g := range groups {
 				for at, o := range g.Offsets {
 					got = append(got, fmt.Sprintf("%s share=%t %s-%d %d %q",
@@ -70,8 +70,8 @@ func TestCommittedGroupOffsetsAreRestored(t *testing.T) {
 			}
 			return nil
 		}
-		r.start(private.RestoreRequest{Topic: "t", As: "u"})
-		r.settle(private.RestoreDone)
+		r.start(kctlmsg.RestoreRequest{Topic: "t", As: "u"})
+		r.settle(kctlmsg.RestoreDone)
 		want := []string{
 			`aborted share=false u-0 1 ""`, `decided share=false u-0 4 ""`, `plain share=false u-0 2 "note"`,
 			`queue share=true u-0 3 ""`, `undecided share=false u-0 1 ""`,
@@ -97,11 +97,11 @@ func TestRedeliveredShareGroupRecordsAreCounted(t *testing.T) {
 		}
 		old.topic(metadata.ShareStateTopic, 1)[0].append(0, record.EncodeKey(), record.EncodeValue())
 		old.backUp()
-		r.commitGroups = func([]extras.RestoredGroup) []*wire.PbGroupCopied {
+		r.commitGroups = func([]metasync.RestoredGroup) []*wire.PbGroupCopied {
 			return []*wire.PbGroupCopied{{Outcome: wire.PbGroupCopied_DONE}}
 		}
 		r.start(topicT)
-		wantNote(t, r.settle(private.RestoreDone).Notes,
+		wantNote(t, r.settle(kctlmsg.RestoreDone).Notes,
 			`"queue" will receive records that it has already processed (about 5 finished jobs)`)
 	})
 }
@@ -111,17 +111,17 @@ func TestTopicStaysClosedUntilCoordinatorResponds(t *testing.T) {
 		r.backUpGroup()
 		var resp atomic.Pointer[wire.PbGroupCopied]
 		resp.Store(&wire.PbGroupCopied{Outcome: wire.PbGroupCopied_RETRY, Reason: "is loading"})
-		r.commitGroups = func([]extras.RestoredGroup) []*wire.PbGroupCopied {
+		r.commitGroups = func([]metasync.RestoredGroup) []*wire.PbGroupCopied {
 			return []*wire.PbGroupCopied{resp.Load()}
 		}
 		r.start(topicT)
-		wantNote(t, r.settle(private.RestoreRunning).Errors, `"g" is loading`)
+		wantNote(t, r.settle(kctlmsg.RestoreRunning).Errors, `"g" is loading`)
 		if _, err := r.produce("t"); err == nil {
 			t.Error("the topic is open before its groups have their offsets")
 		}
 
 		resp.Store(&wire.PbGroupCopied{Outcome: wire.PbGroupCopied_REFUSED, Reason: "has members"})
-		wantNote(t, r.settle(private.RestoreDone).Notes, `"g" has members`)
+		wantNote(t, r.settle(kctlmsg.RestoreDone).Notes, `"g" has members`)
 	})
 }
 
@@ -130,10 +130,10 @@ func TestLostGroupOffsetsAreSkippedOnlyWithPartial(t *testing.T) {
 		records, offsets := r.backUpGroup()
 		r.store.SetRaw(offsets.dataObjects[0], nil)
 		r.start(topicT)
-		wantNote(t, r.settle(private.RestoreFailed).Errors, "--partial")
+		wantNote(t, r.settle(kctlmsg.RestoreFailed).Errors, "--partial")
 
-		r.start(private.RestoreRequest{Topic: "t", Partial: true})
-		status := r.settle(private.RestoreDone)
+		r.start(kctlmsg.RestoreRequest{Topic: "t", Partial: true})
+		status := r.settle(kctlmsg.RestoreDone)
 		wantNote(t, status.Notes, "groups may be restored with older offsets")
 		if len(status.Lost) != 1 || status.Lost[0].Topic != metadata.OffsetsTopic {
 			t.Errorf("the restore has lost %+v", status.Lost)
@@ -153,6 +153,6 @@ func TestMissingGroupSettingsAreReported(t *testing.T) {
 		})
 		old.backUp()
 		r.start(topicT)
-		wantNote(t, r.settle(private.RestoreDone).Notes, "share.isolation.level=read_committed")
+		wantNote(t, r.settle(kctlmsg.RestoreDone).Notes, "share.isolation.level=read_committed")
 	})
 }

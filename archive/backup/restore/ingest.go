@@ -174,7 +174,7 @@ type ingester struct {
 
 func (c *ingester) restorePartition(ctx context.Context) error {
 	s, err := c.awaitWritable(ctx)
-	if c.initial.Generation != 0 && (err == nil || points.IsLost(err)) {
+	if c.initial.Generation != 0 && (err == nil || backupstore.IsLost(err)) {
 		err = cmp.Or(c.checkAdopted(ctx, err != nil), err)
 	}
 	if err != nil {
@@ -205,7 +205,7 @@ func (c *ingester) awaitWritable(ctx context.Context) (replica.IngestState, erro
 			return s, errNotReady
 		case !errors.As(s.Blocked, new(*replica.IngestBacklogError)):
 			return s, s.Blocked
-		case time.Now().After(until) || !tick.Sleep(ctx.Done(), followerPoll):
+		case time.Now().After(until) || !timeutil.Sleep(ctx.Done(), followerPoll):
 			return s, errNotReady
 		}
 	}
@@ -294,7 +294,7 @@ func (c *ingester) awaitTiering(ctx context.Context) error {
 			woken = time.Now()
 			c.o.WakeUploader()
 		}
-		if !tick.Sleep(ctx.Done(), minPollInterval) {
+		if !timeutil.Sleep(ctx.Done(), minPollInterval) {
 			return ctx.Err()
 		}
 	}
@@ -310,7 +310,7 @@ func (c *ingester) advanceStart(ctx context.Context) error {
 			return err
 		case s.HighWatermark >= c.part.Base.Start:
 			return c.AdvanceStart(c.part.Base.Start)
-		case time.Now().After(until) || !tick.Sleep(ctx.Done(), followerPoll):
+		case time.Now().After(until) || !timeutil.Sleep(ctx.Done(), followerPoll):
 			return errNotReady
 		}
 	}

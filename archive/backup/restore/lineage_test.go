@@ -67,9 +67,9 @@ func (d *ownerHistory) rollBack(state int, exact bool) {
 		d.batches, d.end, restore.UntilMillis = append(d.batches, b), d.end+1, b.MaxTimestamp()
 		d.upload()
 	}
-	origin, err := points.OriginOfTakeOver(c.testCluster.t.Context(), c.testCluster.store, restore, c.im)
+	origin, err := backupstore.OriginOfTakeOver(c.testCluster.t.Context(), c.testCluster.store, restore, c.im)
 	c.testCluster.must(err)
-	c.testCluster.must(points.WriteOrigin(c.testCluster.t.Context(), c.testCluster.store, origin))
+	c.testCluster.must(backupstore.WriteOrigin(c.testCluster.t.Context(), c.testCluster.store, origin))
 }
 
 // claim has the cluster of a backup take the store back, unless it is the owner.
@@ -80,7 +80,7 @@ func (d *ownerHistory) claim(state int) {
 			s = later
 		}
 	}
-	plan, err := points.PlanClaim(r.t.Context(), r.store, s.im, true)
+	plan, err := backupstore.PlanClaim(r.t.Context(), r.store, s.im, true)
 	r.must(err)
 	if plan.Held {
 		return
@@ -90,7 +90,7 @@ func (d *ownerHistory) claim(state int) {
 	c.apply(metadata.SetStoreOwnership{Previous: metadata.ArchivesOf(c.im).Ownership(), Next: held})
 	c.apply(metadata.AdoptArchives{Generation: d.generation, Entries: plan.Adopt})
 	r.store.SetRaw(archive.OwnerKey, plan.Next.Encode())
-	r.must(points.WriteOrigin(r.t.Context(), r.store, plan.Origin))
+	r.must(backupstore.WriteOrigin(r.t.Context(), r.store, plan.Origin))
 	c.writeInterim()
 }
 
@@ -102,7 +102,7 @@ func (r *testCluster) wantRebuilt(s ownerState, since uint32, lost ...string) {
 		r.store.SetRaw(key, nil)
 	}
 	src := backupReader{store: r.store}
-	l, err := src.readLayout(r.t.Context(), stored.LostCatalog{ID: s.log.id, Pointer: s.pointer(), DataObjectsOnly: true}, true)
+	l, err := src.readLayout(r.t.Context(), storereader.LostCatalog{ID: s.log.id, Pointer: s.pointer(), DataObjectsOnly: true}, true)
 	r.must(err)
 	var got, want []metadata.ObjectName
 	var named, gone []archive.Range
@@ -170,7 +170,7 @@ func TestTakeoverAfterClaimRestoresClaimingClustersRecords(t *testing.T) {
 				r.store.SetRaw(key, nil)
 			}
 			r.start(takeAll)
-			r.settle(private.RestoreDone)
+			r.settle(kctlmsg.RestoreDone)
 			r.wantRecords("t", d.oldPartition)
 		})
 	}
@@ -184,7 +184,7 @@ func TestLaterDataObjectsWithoutCatalogAreAdoptedIntoLineage(t *testing.T) {
 			d.upload()
 			r.store.SetRaw(d.catalog, nil)
 			r.start(takeAll)
-			r.settle(private.RestoreDone)
+			r.settle(kctlmsg.RestoreDone)
 			r.wantRecords("t", d.oldPartition)
 			r.wantRebuilt(ownerState{log: *d.oldPartition, im: r.image()}, 0, r.keysWith(".catalog")...)
 		})
@@ -192,7 +192,7 @@ func TestLaterDataObjectsWithoutCatalogAreAdoptedIntoLineage(t *testing.T) {
 }
 
 func TestDecreasingLeaderEpochsFailTheRestore(t *testing.T) {
-	for _, q := range []private.RestoreRequest{topicT, takeAll} {
+	for _, q := range []kctlmsg.RestoreRequest{topicT, takeAll} {
 		withTestCluster(t, func(t *testing.T, r *testCluster) {
 			d := r.newOwnerHistory(false, backedUp)
 			d.batches[2].SetLeaderEpoch(oldEpoch - 1)
@@ -203,7 +203,7 @@ func TestDecreasingLeaderEpochsFailTheRestore(t *testing.T) {
 			_, index := builder.Finish(d.id, d.uploaded[1].Name, nil)
 			r.store.SetRaw(d.dataObjects[1], append(slices.Concat(d.batches[2:]...), index...))
 			r.start(q)
-			wantNote(t, r.settle(private.RestoreFailed).Errors, "do not belong to the same log")
+			wantNote(t, r.settle(kctlmsg.RestoreFailed).Errors, "do not belong to the same log")
 		})
 	}
 }

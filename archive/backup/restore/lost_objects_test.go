@@ -44,7 +44,7 @@ func (r *testCluster) served(topic string) (all, committed map[int64]string) {
 	}
 	var aborts batch.AbortFilter
 	if log.LocalStart() > log.Start() {
-		at := stored.Partition{Store: r.store, ID: metadata.PartitionID{Topic: p.TopicID()}}
+		at := storereader.Partition{Store: r.store, ID: metadata.PartitionID{Topic: p.TopicID()}}
 		catalog, err := at.Catalog(r.t.Context(), replica.ArchivePointer(p).Catalog)
 		r.must(err)
 		for _, obj := range catalog.DataObjects {
@@ -114,7 +114,7 @@ func (p *oldPartition) values(lost ...archive.Range) map[int64]string {
 	return values
 }
 
-func lostIn(status *private.RestoreStatus, topic string) (ranges []archive.Range) {
+func lostIn(status *kctlmsg.RestoreStatus, topic string) (ranges []archive.Range) {
 	for _, l := range status.Lost {
 		if l.Topic == topic {
 			ranges = append(ranges, archive.Range{Start: l.FirstOffset, End: l.LastOffset + 1})
@@ -185,7 +185,7 @@ func TestPartialRestoreRecoversAllRecordsOfIntactObjects(t *testing.T) {
 			object[min(len(object)/2, 300)]++
 			r.store.SetRaw(key, object)
 		},
-		"frozen": func(r *testCluster, key string) { r.failReads(key, objectstest.Fault{Err: objects.ErrColdStorage}) },
+		"frozen": func(r *testCluster, key string) { r.failReads(key, objstoretest.Fault{Err: objstore.ErrColdStorage}) },
 	}
 	for _, key := range keys {
 		for name, corruption := range corruptions {
@@ -206,8 +206,8 @@ func TestPartialRestoreRecoversAllRecordsOfIntactObjects(t *testing.T) {
 }
 
 func (r *testCluster) restoreAndCheck(topics map[string]*oldPartition, key string, takeOver bool) {
-	plan := r.start(private.RestoreRequest{TakeOver: takeOver, Partial: true})
-	status := r.settle(private.RestoreDone)
+	plan := r.start(kctlmsg.RestoreRequest{TakeOver: takeOver, Partial: true})
+	status := r.settle(kctlmsg.RestoreDone)
 	parsed, _ := archive.ParseKey(key)
 	// Only a take-over adopts what was uploaded after the backup that is left.
 	earlier := !takeOver && parsed.Kind == archive.KindBackup && archive.FormatName(parsed.Name) > plan.Backup.Name
@@ -220,7 +220,7 @@ func (r *testCluster) restoreAndCheck(topics map[string]*oldPartition, key strin
 			lost = append(lost, archive.Range{Start: p.uploaded[i].Start, End: p.uploaded[i].End})
 		} else if earlier {
 			first, _ := archive.ParseName(plan.Backup.Name)
-			backup, err := points.Read(r.t.Context(), r.store, first)
+			backup, err := backupstore.Read(r.t.Context(), r.store, first)
 			r.must(err)
 			r.wantRecords(name, p, archive.Range{Start: backup.Pointer(p.id).End, End: p.end})
 			continue
@@ -229,7 +229,7 @@ func (r *testCluster) restoreAndCheck(topics map[string]*oldPartition, key strin
 		all, committed := r.served(name)
 		for offset, value := range all {
 			_, visible := committed[offset]
-			unknown := slices.ContainsFunc(status.Notes, func(n private.Note) bool {
+			unknown := slices.ContainsFunc(status.Notes, func(n kctlmsg.Note) bool {
 				return n.Topic == name && strings.Contains(n.Text, fmt.Sprintf("begins at offset %d.", offset))
 			})
 			if aborted := strings.HasPrefix(value, "aborted"); visible == aborted && (visible || !unknown) {
@@ -240,7 +240,7 @@ func (r *testCluster) restoreAndCheck(topics map[string]*oldPartition, key strin
 }
 
 func TestFailedRestoreSuggestsPartialAndResumesWithIt(t *testing.T) {
-	for name, q := range map[string]private.RestoreRequest{"topic": topicT, "take-over": {TakeOver: true}} {
+	for name, q := range map[string]kctlmsg.RestoreRequest{"topic": topicT, "take-over": {TakeOver: true}} {
 		for _, setting := range []string{tiered, backedUp} {
 			t.Run(name+" "+setting, func(t *testing.T) {
 				withTestCluster(t, func(t *testing.T, r *testCluster) {
@@ -255,11 +255,11 @@ func TestFailedRestoreSuggestsPartialAndResumesWithIt(t *testing.T) {
 					r.store.SetRaw(p.dataObjects[4], nil)
 
 					id := r.start(q).ID
-					errs := r.settle(private.RestoreFailed).Errors
+					errs := r.settle(kctlmsg.RestoreFailed).Errors
 					wantNote(t, errs, p.dataObjects[1])
 					wantNote(t, errs, "`kctl backup restore --resume --partial`")
-					r.start(private.RestoreRequest{ID: id, Partial: true})
-					r.settle(private.RestoreDone)
+					r.start(kctlmsg.RestoreRequest{ID: id, Partial: true})
+					r.settle(kctlmsg.RestoreDone)
 					r.wantRecords("t", p, archive.Range{Start: 2, End: 6}, archive.Range{Start: 8, End: 10})
 					if offset, err := r.produce("t"); offset != 10 || err != nil {
 						t.Errorf("the first new record gets offset %d and the error %v, want offset 10", offset, err)
@@ -275,13 +275,13 @@ func TestLossIsReportedOnceAfterElections(t *testing.T) {
 		withTestCluster(t, func(_ *testing.T, r *testCluster) {
 			p, hold := r.backUpTopic(), make(chan struct{})
 			r.store.SetRaw(p.dataObjects[1], nil)
-			r.failReads(p.dataObjects[2], objectstest.Fault{Hold: hold})
-			r.start(private.RestoreRequest{Topic: "t", Partial: true})
-			r.settle(private.RestoreRunning)
+			r.failReads(p.dataObjects[2], objstoretest.Fault{Hold: hold})
+			r.start(kctlmsg.RestoreRequest{Topic: "t", Partial: true})
+			r.settle(kctlmsg.RestoreRunning)
 			r.electLeader("t", move)
 			r.electController(2)
 			close(hold)
-			r.settle(private.RestoreDone)
+			r.settle(kctlmsg.RestoreDone)
 			r.wantRecords("t", p, archive.Range{Start: 2, End: 4})
 		})
 	}
@@ -290,9 +290,9 @@ func TestLossIsReportedOnceAfterElections(t *testing.T) {
 func TestPartialRestoreDoesNotSkipAccessDeniedObjects(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		p := r.backUpTopic()
-		r.failReads(p.dataObjects[1], objectstest.Fault{Err: objects.ErrDenied})
-		r.start(private.RestoreRequest{Topic: "t", Partial: true})
-		if status := r.settle(private.RestoreFailed); len(status.Lost) > 0 {
+		r.failReads(p.dataObjects[1], objstoretest.Fault{Err: objstore.ErrDenied})
+		r.start(kctlmsg.RestoreRequest{Topic: "t", Partial: true})
+		if status := r.settle(kctlmsg.RestoreFailed); len(status.Lost) > 0 {
 			t.Errorf("a missing permission counts as the loss of %+v", status.Lost)
 		}
 	})
@@ -314,7 +314,7 @@ func TestExactRestoreOfCompactedTopicIsCorrectOrRejected(t *testing.T) {
 			old.backUp()
 
 			for _, topic := range []string{"", "kv"} {
-				_, err := r.tryStart(private.RestoreRequest{Topic: topic, AtMs: at, Exact: true, DryRun: topic == ""})
+				_, err := r.tryStart(kctlmsg.RestoreRequest{Topic: topic, AtMs: at, Exact: true, DryRun: topic == ""})
 				if compacted {
 					wantRejection(t, err, "compaction has since removed")
 				} else {
@@ -322,7 +322,7 @@ func TestExactRestoreOfCompactedTopicIsCorrectOrRejected(t *testing.T) {
 				}
 			}
 			if !compacted {
-				r.settle(private.RestoreDone)
+				r.settle(kctlmsg.RestoreDone)
 				r.wantLog("kv", 0, p.batches[:2])
 			}
 		})
@@ -339,10 +339,10 @@ func TestConflictingSettingsOfOldClusterDoNotFailRestore(t *testing.T) {
 		})
 		p.write(2)
 		old.backUp()
-		notes := r.start(private.RestoreRequest{TakeOver: true}).Notes
+		notes := r.start(kctlmsg.RestoreRequest{TakeOver: true}).Notes
 		wantNote(t, notes, "kv is restored with min.compaction.lag.ms=3600000")
 		wantNote(t, notes, "without its setting segment.ms")
-		r.settle(private.RestoreDone)
+		r.settle(kctlmsg.RestoreDone)
 		r.wantRecords("kv", p)
 		if c := r.leader("kv", 0).Settings().Topic; !c.Retention.Compact || c.Compaction.MaxLag != time.Hour {
 			t.Errorf("the topic runs with %+v and %+v", c.Retention, c.Compaction)
@@ -353,7 +353,7 @@ func TestConflictingSettingsOfOldClusterDoNotFailRestore(t *testing.T) {
 func TestAbandonedStartRequestBeginsNoRestore(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		r.backUpTopic()
-		r.store.SetFault(objectstest.Fault{Delay: private.Timeout / 2})
+		r.store.SetFault(objstoretest.Fault{Delay: kctlmsg.Timeout / 2})
 		if plan, err := r.controller().Start(t.Context(), topicT); !plan.Busy() || !errors.As(err, new(*archive.TimeoutError)) {
 			t.Fatalf("a slow store gives %+v, %v", plan, err)
 		}

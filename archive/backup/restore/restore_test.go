@@ -21,11 +21,11 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-var topicT = private.RestoreRequest{Topic: "t"}
+var topicT = kctlmsg.RestoreRequest{Topic: "t"}
 
-func wantNote(t *testing.T, notes []private.Note, part string) {
+func wantNote(t *testing.T, notes []kctlmsg.Note, part string) {
 	t.Helper()
-	if !slices.ContainsFunc(notes, func(n private.Note) bool { return strings.Contains(n.Text, part) }) {
+	if !slices.ContainsFunc(notes, func(n kctlmsg.Note) bool { return strings.Contains(n.Text, part) }) {
 		t.Errorf("the notes %+v do not mention %q", notes, part)
 	}
 }
@@ -45,8 +45,8 @@ func TestTopicIsRestoredByteForByte(t *testing.T) {
 		partitions[1].write(2)
 		old.backUp()
 
-		r.start(private.RestoreRequest{Topic: "t", As: "u"})
-		if status := r.settle(private.RestoreDone); status.Topic != "u" || status.Partitions != 3 {
+		r.start(kctlmsg.RestoreRequest{Topic: "t", As: "u"})
+		if status := r.settle(kctlmsg.RestoreDone); status.Topic != "u" || status.Partitions != 3 {
 			t.Errorf("the status is %+v", status)
 		}
 		for i, p := range partitions {
@@ -55,7 +55,7 @@ func TestTopicIsRestoredByteForByte(t *testing.T) {
 		if offset, err := r.produce("u"); offset != 5 || err != nil {
 			t.Errorf("the first new record gets offset %d and the error %v, want offset 5", offset, err)
 		}
-		if writes := r.store.Requests(objects.Put) + r.store.Requests(objects.Delete); writes != 0 {
+		if writes := r.store.Requests(objstore.Put) + r.store.Requests(objstore.Delete); writes != 0 {
 			t.Errorf("the restore of a topic has changed the store with %d requests", writes)
 		}
 	})
@@ -70,7 +70,7 @@ func TestDeletedOffsetsAreNeitherServedNorReused(t *testing.T) {
 		old.backUp()
 
 		r.start(topicT)
-		r.settle(private.RestoreDone)
+		r.settle(kctlmsg.RestoreDone)
 		if got, want := summarize(r.batches("t", 0)), []string{"3-3", "4-4", "5-5", "6-9"}; !slices.Equal(got, want) {
 			t.Errorf("the log has %q, want %q", got, want)
 		}
@@ -98,8 +98,8 @@ func TestExactRestoreStopsAtTheFirstLaterBatch(t *testing.T) {
 		old.nowMillis = at + 10
 		old.backUp()
 
-		r.start(private.RestoreRequest{Topic: "t", AtMs: at, Exact: true})
-		r.settle(private.RestoreDone)
+		r.start(kctlmsg.RestoreRequest{Topic: "t", AtMs: at, Exact: true})
+		r.settle(kctlmsg.RestoreDone)
 		r.wantLog("t", 0, p.batches[:5])
 	})
 }
@@ -107,18 +107,18 @@ func TestExactRestoreStopsAtTheFirstLaterBatch(t *testing.T) {
 func TestIngestSurvivesStoreOutage(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		p := r.backUpTopic()
-		r.failReads(p.dataObjects[1], objectstest.Fault{Err: objectstest.ErrUnavailable})
+		r.failReads(p.dataObjects[1], objstoretest.Fault{Err: objstoretest.ErrUnavailable})
 		r.start(topicT)
-		status := r.settle(private.RestoreRunning)
-		wantNote(t, status.Errors, objectstest.ErrUnavailable.Error())
+		status := r.settle(kctlmsg.RestoreRunning)
+		wantNote(t, status.Errors, objstoretest.ErrUnavailable.Error())
 		if status.Ingesting != 1 || status.LeftBytes <= 0 || status.LeftBytes >= status.Bytes {
 			t.Errorf("the status is %+v, want a partition that is partly copied", status)
 		}
 		r.wantLog("t", 0, p.batches[:2])
 		r.wantClosed("t")
 
-		r.failReads(p.dataObjects[0], objectstest.Fault{Err: objects.ErrDenied}) // it must not be read again
-		r.settle(private.RestoreDone)
+		r.failReads(p.dataObjects[0], objstoretest.Fault{Err: objstore.ErrDenied}) // it must not be read again
+		r.settle(kctlmsg.RestoreDone)
 		r.wantLog("t", 0, p.batches)
 	})
 }
@@ -126,16 +126,16 @@ func TestIngestSurvivesStoreOutage(t *testing.T) {
 func TestDeniedReadFailsTheRestoreUntilItIsResumed(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		p := r.backUpTopic()
-		r.failReads(p.dataObjects[2], objectstest.Fault{Err: objects.ErrDenied})
+		r.failReads(p.dataObjects[2], objstoretest.Fault{Err: objstore.ErrDenied})
 		first := r.start(topicT)
-		wantNote(t, r.settle(private.RestoreFailed).Errors, objects.ErrDenied.Error())
+		wantNote(t, r.settle(kctlmsg.RestoreFailed).Errors, objstore.ErrDenied.Error())
 
 		r.store.SetFaults(nil)
-		r.settle(private.RestoreFailed)
+		r.settle(kctlmsg.RestoreFailed)
 		if again := r.start(topicT); again.ID != first.ID || !again.Resumed {
 			t.Errorf("the same request gets %+v, want the restore %s resumed", again, first.ID)
 		}
-		r.settle(private.RestoreDone)
+		r.settle(kctlmsg.RestoreDone)
 		r.wantLog("t", 0, p.batches)
 	})
 }
@@ -161,13 +161,13 @@ func TestCorruptObjectNeverYieldsWrongRecords(t *testing.T) {
 					object := r.store.Raw(key)
 					r.store.SetRaw(key, corruption(slices.Clone(object), r.store.Raw(p.dataObjects[2])))
 					r.start(topicT)
-					wantNote(t, r.settle(private.RestoreFailed).Errors, key)
+					wantNote(t, r.settle(kctlmsg.RestoreFailed).Errors, key)
 					r.wantLog("t", 0, p.batches[:intact])
 					r.wantClosed("t")
 
 					r.store.SetRaw(key, object)
 					r.start(topicT)
-					r.settle(private.RestoreDone)
+					r.settle(kctlmsg.RestoreDone)
 					r.wantLog("t", 0, p.batches)
 				})
 			})
@@ -187,8 +187,8 @@ func TestCorruptNewestBackupIsNotSilentlySkipped(t *testing.T) {
 
 		_, err := r.controller().Start(t.Context(), topicT)
 		wantRejection(t, err, archive.FormatName(newest))
-		r.start(private.RestoreRequest{Topic: "t", Backup: archive.FormatName(older)})
-		r.settle(private.RestoreDone)
+		r.start(kctlmsg.RestoreRequest{Topic: "t", Backup: archive.FormatName(older)})
+		r.settle(kctlmsg.RestoreDone)
 		r.wantLog("t", 0, p.batches[:2])
 	})
 }
@@ -202,15 +202,15 @@ func TestIngestSurvivesElections(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withTestCluster(t, func(t *testing.T, r *testCluster) {
 				p, hold := r.backUpTopic(), make(chan struct{})
-				r.failReads(p.dataObjects[1], objectstest.Fault{Hold: hold})
+				r.failReads(p.dataObjects[1], objstoretest.Fault{Hold: hold})
 				r.start(topicT)
-				r.settle(private.RestoreRunning)
+				r.settle(kctlmsg.RestoreRunning)
 				r.wantLog("t", 0, p.batches[:2])
 
 				elect(r)
-				r.settle(private.RestoreRunning)
+				r.settle(kctlmsg.RestoreRunning)
 				close(hold)
-				r.settle(private.RestoreDone)
+				r.settle(kctlmsg.RestoreDone)
 				r.wantLog("t", 0, p.batches)
 			})
 		})
@@ -222,12 +222,12 @@ func TestIngestSurvivesElections(t *testing.T) {
 func TestTopicIsNotOpenedOnTheReportOfAFormerLeader(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		p, elect := r.backUpTopic(), sync.OnceFunc(func() { r.electLeader("t", true) })
-		r.commitGroups = func([]extras.RestoredGroup) []*wire.PbGroupCopied {
+		r.commitGroups = func([]metasync.RestoredGroup) []*wire.PbGroupCopied {
 			elect()
 			return nil
 		}
 		r.start(topicT)
-		r.settle(private.RestoreDone)
+		r.settle(kctlmsg.RestoreDone)
 		r.wantLog("t", 0, p.batches)
 	})
 }
@@ -248,7 +248,7 @@ func TestTransactionsEndAsTheBackupHadDecided(t *testing.T) {
 				p.endTxn(aborted, false)
 				prepareCommit()
 				old.backUp()
-				r.commitGroups = func([]extras.RestoredGroup) []*wire.PbGroupCopied {
+				r.commitGroups = func([]metasync.RestoredGroup) []*wire.PbGroupCopied {
 					if reelect {
 						reelect = false
 						r.electLeader("t", false)
@@ -257,7 +257,7 @@ func TestTransactionsEndAsTheBackupHadDecided(t *testing.T) {
 				}
 
 				r.start(topicT)
-				r.settle(private.RestoreDone)
+				r.settle(kctlmsg.RestoreDone)
 				want := append(summarize(p.batches), "commit 3", "abort 4")
 				got := r.batches("t", 0)
 				if !slices.Equal(summarize(got), want) {
@@ -274,28 +274,28 @@ func TestTransactionsEndAsTheBackupHadDecided(t *testing.T) {
 func TestOneRestoreRunsAtATimeAndCanBeCancelled(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		p := r.backUpTopic()
-		r.start(private.RestoreRequest{Topic: "t", DryRun: true})
+		r.start(kctlmsg.RestoreRequest{Topic: "t", DryRun: true})
 		if status := r.controller().Status(); status != nil {
 			t.Fatalf("a dry run has begun the restore %+v", status)
 		}
-		r.failReads(p.dataObjects[1], objectstest.Fault{Hold: make(chan struct{})})
+		r.failReads(p.dataObjects[1], objstoretest.Fault{Hold: make(chan struct{})})
 		first := r.start(topicT)
-		r.settle(private.RestoreRunning)
-		_, err := r.controller().Start(t.Context(), private.RestoreRequest{Topic: "t", As: "u"})
+		r.settle(kctlmsg.RestoreRunning)
+		_, err := r.controller().Start(t.Context(), kctlmsg.RestoreRequest{Topic: "t", As: "u"})
 		wantRejection(t, err, "is in progress")
 
 		for range 2 { // a client repeats the request if the answer is lost
-			_, err := r.controller().Cancel(t.Context(), private.CancelRestoreRequest{ID: first.ID})
+			_, err := r.controller().Cancel(t.Context(), kctlmsg.CancelRestoreRequest{ID: first.ID})
 			r.must(err)
 		}
-		r.settle(private.RestoreCancelled)
+		r.settle(kctlmsg.RestoreCancelled)
 		if _, exists := r.image().Topic("t"); exists {
 			t.Error("the incomplete topic is still there")
 		}
 
 		r.store.SetFaults(nil)
 		r.start(topicT)
-		r.settle(private.RestoreDone)
+		r.settle(kctlmsg.RestoreDone)
 		r.wantLog("t", 0, p.batches)
 	})
 }
@@ -306,14 +306,14 @@ func TestTakeoverOwnsTheStoreAndEndsWithABackup(t *testing.T) {
 		var writable atomic.Bool
 		r.putBackup = func() error {
 			if !writable.Load() {
-				return objectstest.ErrUnavailable
+				return objstoretest.ErrUnavailable
 			}
 			return nil
 		}
-		r.start(private.RestoreRequest{TakeOver: true})
-		wantNote(t, r.settle(private.RestoreRunning).Errors, objectstest.ErrUnavailable.Error())
+		r.start(kctlmsg.RestoreRequest{TakeOver: true})
+		wantNote(t, r.settle(kctlmsg.RestoreRunning).Errors, objstoretest.ErrUnavailable.Error())
 		writable.Store(true)
-		r.settle(private.RestoreDone)
+		r.settle(kctlmsg.RestoreDone)
 
 		r.wantLog("t", 0, p.batches)
 		if restored, _ := r.image().Topic("t"); restored.ID != p.id.Topic {
@@ -332,14 +332,14 @@ func TestTakeoverOwnsTheStoreAndEndsWithABackup(t *testing.T) {
 func TestTakeoverFailsIfAnotherClusterTookOverFirst(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		r.backUpTopic()
-		r.store.SetFault(objectstest.Fault{Err: objectstest.ErrUnavailable}, objects.Put)
-		r.start(private.RestoreRequest{TakeOver: true})
-		r.settle(private.RestoreRunning)
+		r.store.SetFault(objstoretest.Fault{Err: objstoretest.ErrUnavailable}, objstore.Put)
+		r.start(kctlmsg.RestoreRequest{TakeOver: true})
+		r.settle(kctlmsg.RestoreRunning)
 
 		rival := archive.Owner{Cluster: uuid.UUID{0xc}, Generation: 2}.Encode()
 		r.store.SetRaw(archive.OwnerKey, rival)
 		r.store.SetFaults(nil)
-		wantNote(t, r.settle(private.RestoreFailed).Errors, "has taken over the object store")
+		wantNote(t, r.settle(kctlmsg.RestoreFailed).Errors, "has taken over the object store")
 		if !slices.Equal(r.store.Raw(archive.OwnerKey), rival) {
 			t.Error("the other cluster's owner object was overwritten")
 		}

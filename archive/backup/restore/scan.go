@@ -50,7 +50,7 @@ func (s *backupReader) scanBatches(ctx context.Context, id metadata.PartitionID,
 	if !s.partial {
 		v.gap = nil
 	}
-	l, err := s.readLayout(ctx, stored.LostCatalog{ID: id, Pointer: span.Pointer, DataObjectsOnly: true}, v.gap != nil)
+	l, err := s.readLayout(ctx, storereader.LostCatalog{ID: id, Pointer: span.Pointer, DataObjectsOnly: true}, v.gap != nil)
 	if err != nil {
 		return err
 	}
@@ -66,13 +66,13 @@ func (s *backupReader) scanBatches(ctx context.Context, id metadata.PartitionID,
 
 // readLayout reads the catalog that q.Pointer names. If that is lost and rebuild is set, it
 // rebuilds the catalog.
-func (s *backupReader) readLayout(ctx context.Context, q stored.LostCatalog, rebuild bool) (*layout, error) {
-	catalog, cause := stored.Partition{Store: s.store, ID: q.ID}.Catalog(ctx, q.Pointer.Catalog)
-	if !rebuild || !points.IsLost(cause) {
+func (s *backupReader) readLayout(ctx context.Context, q storereader.LostCatalog, rebuild bool) (*layout, error) {
+	catalog, cause := storereader.Partition{Store: s.store, ID: q.ID}.Catalog(ctx, q.Pointer.Catalog)
+	if !rebuild || !backupstore.IsLost(cause) {
 		return &layout{Catalog: catalog, id: q.ID}, cause
 	}
 	q.Compacted = s.Compacted(q.ID.Topic)
-	result, err := stored.RebuildCatalog(ctx, lostAsCorruptStore{s.store}, points.NewHistory(s.store).OriginOf, q)
+	result, err := storereader.RebuildCatalog(ctx, lostAsCorruptStore{s.store}, backupstore.NewHistory(s.store).OriginOf, q)
 	l := &layout{Catalog: result.Catalog, id: q.ID, rebuilt: true}
 	for _, r := range result.Lost {
 		l.gaps = append(l.gaps, plan.Gap{Range: r, Cause: fmt.Errorf("the records are not in any readable backup "+
@@ -83,7 +83,7 @@ func (s *backupReader) readLayout(ctx context.Context, q stored.LostCatalog, reb
 
 // lostAsCorruptStore is a store in which an object that is frozen, or whose key is gone, counts as
 // damaged.
-type lostAsCorruptStore struct{ objects.Store }
+type lostAsCorruptStore struct{ objstore.Store }
 
 func (s lostAsCorruptStore) Get(ctx context.Context, name string) ([]byte, error) {
 	object, err := s.Store.Get(ctx, name)
@@ -95,8 +95,8 @@ func (s lostAsCorruptStore) GetRange(ctx context.Context, name string, offset in
 }
 
 func asCorruption(err error) error {
-	if points.IsLost(err) {
-		return errors.Join(err, objects.ErrCorrupt)
+	if backupstore.IsLost(err) {
+		return errors.Join(err, objstore.ErrCorrupt)
 	}
 	return err
 }
@@ -138,7 +138,7 @@ func (s *backupReader) scanDataObject(ctx context.Context, l *layout, obj archiv
 		switch {
 		case errors.Is(err, io.EOF):
 			return nil
-		case points.IsLost(err) && v.gap != nil:
+		case backupstore.IsLost(err) && v.gap != nil:
 			return v.gap(l, plan.GapOf(obj, from, err))
 		case err != nil:
 			return err
@@ -158,8 +158,8 @@ func (s *backupReader) scanDataObject(ctx context.Context, l *layout, obj archiv
 	}
 }
 
-func (s *backupReader) openDataObject(id metadata.PartitionID, obj archive.DataObject, from int64) *stored.Cursor {
-	return stored.Partition{Store: s.store, ID: id}.Open(&archive.Catalog{DataObjects: []archive.DataObject{obj}}, from)
+func (s *backupReader) openDataObject(id metadata.PartitionID, obj archive.DataObject, from int64) *storereader.Cursor {
+	return storereader.Partition{Store: s.store, ID: id}.Open(&archive.Catalog{DataObjects: []archive.DataObject{obj}}, from)
 }
 
 // closeGap decides how the transactions end that are open where a gap begins; see plan.CloseGap.
@@ -184,8 +184,8 @@ func (s *backupReader) closeGap(ctx context.Context, l *layout, g plan.Gap, prod
 		if len(open) == 0 {
 			break
 		}
-		switch index, err := (stored.Partition{Store: s.store, ID: l.id}).Index(ctx, obj); {
-		case points.IsLost(err):
+		switch index, err := (storereader.Partition{Store: s.store, ID: l.id}).Index(ctx, obj); {
+		case backupstore.IsLost(err):
 			unknown(obj.AbortedFrom)
 		case err != nil:
 			return plan.ClosedGap{}, err

@@ -72,9 +72,9 @@ type Decider interface {
 	Decide(context.Context, func(controller.View) (metadata.Command, error)) error
 }
 
-// Groups commits the offsets of groups in a restored topic. *extras.Service implements it.
+// Groups commits the offsets of groups in a restored topic. *metasync.Service implements it.
 type Groups interface {
-	CommitRestored(ctx context.Context, version uint64, groups []extras.RestoredGroup) []*wire.PbGroupCopied
+	CommitRestored(ctx context.Context, version uint64, groups []metasync.RestoredGroup) []*wire.PbGroupCopied
 }
 
 // Options names the parts that a Service uses.
@@ -91,11 +91,11 @@ type Options struct {
 	Levels   func() metadata.LevelSupport
 	AbortTxn func(context.Context, *metadata.Txn) error
 
-	Store    objects.Store // the cluster's own object store; nil: it has none
+	Store    objstore.Store // the cluster's own object store; nil: it has none
 	StoreURL string
 	// Open opens another object store for reading. It takes the endpoint and the credentials from
 	// the broker's settings, so a user's request cannot send the credentials to another server.
-	Open func(url string) (*objects.Client, error)
+	Open func(url string) (*objstore.Client, error)
 	// WriteBackup writes a partial backup that records the cluster's archive pointers. The
 	// controller calls it at the end of a take-over.
 	WriteBackup func(context.Context) error
@@ -116,13 +116,13 @@ type Service struct {
 	running        atomic.Pointer[attempt]
 	starts         *tasks.Group
 	pending        pendingStarts
-	staleHeartbeat atomic.Pointer[points.StaleHeartbeat] // the result of the last watch of the store's owner
+	staleHeartbeat atomic.Pointer[backupstore.StaleHeartbeat] // the result of the last watch of the store's owner
 }
 
 // New returns a Service, which does nothing until Run is called.
 func New(o Options) *Service {
 	s := &Service{o: o, changed: make(chan struct{}, 1), starts: tasks.New()}
-	s.pending.byRequest = map[private.RestoreRequest]*pendingStart{}
+	s.pending.byRequest = map[kctlmsg.RestoreRequest]*pendingStart{}
 	return s
 }
 
@@ -130,7 +130,7 @@ func New(o Options) *Service {
 func (s *Service) canUpload() bool { return s.o.Store != nil && s.o.Halted() == nil }
 
 // Changed must be called whenever the state of the restore changes in the metadata.
-func (s *Service) Changed() { tick.Wake(s.changed) }
+func (s *Service) Changed() { timeutil.Wake(s.changed) }
 
 // Run works on each restore until ctx ends.
 func (s *Service) Run(ctx context.Context) error {
@@ -159,7 +159,7 @@ type attempt struct {
 	// lastProgress and groups are used only on the controller. groups belongs to the goroutine of
 	// coordinate, and is nil until the groups' offsets have been read from the backup.
 	lastProgress atomic.Pointer[progress]
-	groups       *[]extras.RestoredGroup
+	groups       *[]metasync.RestoredGroup
 }
 
 // minPollInterval is the shortest pause between two calls that repeat makes, and errorBackoff is the pause
@@ -207,7 +207,7 @@ func repeat(ctx context.Context, round func() error) {
 		if round() == nil {
 			delay = min(max(minPollInterval, 5*time.Since(began)), time.Second)
 		}
-		if !tick.Sleep(ctx.Done(), delay) {
+		if !timeutil.Sleep(ctx.Done(), delay) {
 			return
 		}
 	}
@@ -229,7 +229,7 @@ func (a *attempt) proposeChange(ctx context.Context, change func(*metadata.Image
 
 // withRecoveryHint adds to the error of a lost object how the restore can go on.
 func (a *attempt) withRecoveryHint(err error) error {
-	if a.initial.SkipUnreadable || a.initial.IsUndelete() || !points.IsLost(err) {
+	if a.initial.SkipUnreadable || a.initial.IsUndelete() || !backupstore.IsLost(err) {
 		return err
 	}
 	const resume = "`kctl backup restore --resume --partial` continues without the unreadable data and lists what is lost"
@@ -243,7 +243,7 @@ func (a *attempt) withRecoveryHint(err error) error {
 // failIfPermanent marks the restore as failed if no retry can mend err. topic is the topic that the
 // error is about, or "".
 func (a *attempt) failIfPermanent(ctx context.Context, topic string, err error) {
-	if !points.IsLost(err) && !errors.Is(err, objects.ErrDenied) && !errors.Is(err, objects.ErrRejected) &&
+	if !backupstore.IsLost(err) && !errors.Is(err, objstore.ErrDenied) && !errors.Is(err, objstore.ErrRejected) &&
 		!errors.As(err, new(*archive.RejectedError)) && !errors.As(err, new(*commitlog.ContinuityError)) {
 		return
 	}

@@ -33,7 +33,7 @@ func (a *attempt) logs() logReader {
 // backupReader is an open object store, with the one or two backups in it that a restore reads.
 type backupReader struct {
 	plan.Source
-	store   objects.Store
+	store   objstore.Store
 	close   func()
 	partial bool // the restore goes past lost objects
 }
@@ -77,12 +77,12 @@ func (s *Service) reopenBackups(ctx context.Context, r *metadata.Restore) (*back
 func (s *backupReader) read(ctx context.Context, c plan.Choice, untilMillis int64) (_ metadata.ObjectName, err error) {
 	s.Source = plan.Source{UntilMillis: untilMillis}
 	if c.Base != (metadata.ObjectName{}) {
-		if s.Base, err = points.Read(ctx, s.store, c.Base); err != nil {
+		if s.Base, err = backupstore.Read(ctx, s.store, c.Base); err != nil {
 			return c.Base, err
 		}
 	}
 	if c.Next != (metadata.ObjectName{}) {
-		s.Next, err = points.Read(ctx, s.store, c.Next)
+		s.Next, err = backupstore.Read(ctx, s.store, c.Next)
 	}
 	return c.Next, err
 }

@@ -17,14 +17,14 @@ import (
 // later.
 
 const (
-	responseWait = private.Timeout / 4
-	abandonAfter = private.Timeout
+	responseWait = kctlmsg.Timeout / 4
+	abandonAfter = kctlmsg.Timeout
 )
 
 // pendingStart is the work on one request. plan and err are valid once done is closed.
 type pendingStart struct {
 	done    chan struct{}
-	plan    private.RestorePlan
+	plan    kctlmsg.RestorePlan
 	err     error
 	step    atomic.Pointer[string]
 	abandon *time.Timer
@@ -32,13 +32,13 @@ type pendingStart struct {
 
 type pendingStarts struct {
 	sync.Mutex
-	byRequest map[private.RestoreRequest]*pendingStart
+	byRequest map[kctlmsg.RestoreRequest]*pendingStart
 }
 
 // Start begins a restore and returns its plan. If the same restore is already running or has
 // failed, Start joins or resumes it. After an *archive.TimeoutError the work goes on, and the caller
 // repeats the request.
-func (s *Service) Start(ctx context.Context, q private.RestoreRequest) (private.RestorePlan, error) {
+func (s *Service) Start(ctx context.Context, q kctlmsg.RestoreRequest) (kctlmsg.RestorePlan, error) {
 	p := s.pendingStart(q)
 	ctx, cancel := context.WithTimeout(ctx, responseWait)
 	defer cancel()
@@ -48,12 +48,12 @@ func (s *Service) Start(ctx context.Context, q private.RestoreRequest) (private.
 		return p.plan, p.err
 	case <-ctx.Done():
 		step := *p.step.Load()
-		return private.RestorePlan{Waiting: step}, &archive.TimeoutError{Reason: "the controller is " + step}
+		return kctlmsg.RestorePlan{Waiting: step}, &archive.TimeoutError{Reason: "the controller is " + step}
 	}
 }
 
 // pendingStart returns the work on a request, and begins it if there is none.
-func (s *Service) pendingStart(q private.RestoreRequest) *pendingStart {
+func (s *Service) pendingStart(q kctlmsg.RestoreRequest) *pendingStart {
 	s.pending.Lock()
 	defer s.pending.Unlock()
 	if p := s.pending.byRequest[q]; p != nil && p.abandon.Stop() {
@@ -81,7 +81,7 @@ func (s *Service) pendingStart(q private.RestoreRequest) *pendingStart {
 	return p
 }
 
-func (s *Service) forgetStart(q private.RestoreRequest, p *pendingStart) {
+func (s *Service) forgetStart(q kctlmsg.RestoreRequest, p *pendingStart) {
 	s.pending.Lock()
 	defer s.pending.Unlock()
 	p.abandon.Stop()

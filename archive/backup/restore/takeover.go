@@ -16,9 +16,9 @@ import (
 
 // readOwner reads the store's owner. With partial, a damaged owner object counts as none.
 func (s *backupReader) readOwner(ctx context.Context, partial bool) (_ archive.Owner, corrupt bool, _ error) {
-	owner, err := stored.ReadOwner(ctx, s.store)
+	owner, err := storereader.ReadOwner(ctx, s.store)
 	switch {
-	case !points.IsLost(err):
+	case !backupstore.IsLost(err):
 		return owner, false, err
 	case partial:
 		return archive.Owner{}, true, nil
@@ -39,8 +39,8 @@ func (s *Service) checkOwnerIsGone(ctx context.Context, owner archive.Owner, in 
 	if in.Request.OwnerIsGone || isOwner {
 		return nil
 	}
-	stale, err := points.WatchOwner(ctx, s.o.Store, s.staleHeartbeat.Load())
-	if errors.Is(err, points.ErrOwnerAlive) {
+	stale, err := backupstore.WatchOwner(ctx, s.o.Store, s.staleHeartbeat.Load())
+	if errors.Is(err, backupstore.ErrOwnerAlive) {
 		return archive.Rejectedf("cluster %s owns the object store and is still running. Stop that cluster first, or "+
 			"add --owner-is-gone to take over anyway. For a recovery drill, use --from on brokers that are not "+
 			"configured with this object store", owner.Cluster)
@@ -55,7 +55,7 @@ func (s *Service) checkOwnerIsGone(ctx context.Context, owner archive.Owner, in 
 	in.NowMillis = s.o.Wall().UnixMilli()
 	s.staleHeartbeat.Store(stale) // the request that follows a dry run need not watch again
 	// After a downgrade, the store still has the last sign of the later release.
-	if stale.Owner != owner || in.NewestMillis > stale.TimeMillis+points.HeartbeatTimeout.Milliseconds() {
+	if stale.Owner != owner || in.NewestMillis > stale.TimeMillis+backupstore.HeartbeatTimeout.Milliseconds() {
 		age := time.Duration(max(0, in.NowMillis-in.NewestMillis)) * time.Millisecond
 		in.Warnings = append(in.Warnings, metadata.RestoreNote{Text: fmt.Sprintf(
 			"Cannot determine whether the cluster that owns the object store is still running, because it writes no "+

@@ -21,7 +21,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-var takeOver, takeAll = private.RestoreRequest{TakeOver: true}, private.RestoreRequest{TakeOver: true, Partial: true}
+var takeOver, takeAll = kctlmsg.RestoreRequest{TakeOver: true}, kctlmsg.RestoreRequest{TakeOver: true, Partial: true}
 
 func (c *oldCluster) writeHeartbeat() {
 	sign := archive.Heartbeat{Owner: archive.OwnerOf(c.im), TimeMillis: time.Now().UnixMilli()}
@@ -33,36 +33,36 @@ func TestTakeoverIsRejectedWhileOwnerIsRunning(t *testing.T) {
 		old := r.backUpTopic().cluster
 		old.writeHeartbeat()
 		stop := testkit.Run(t, func(ctx context.Context) error {
-			for tick.Sleep(ctx.Done(), points.HeartbeatInterval) {
+			for timeutil.Sleep(ctx.Done(), backupstore.HeartbeatInterval) {
 				old.writeHeartbeat()
 			}
 			return nil
 		})
 		for _, dry := range []bool{true, false} {
-			_, err := r.tryStart(private.RestoreRequest{TakeOver: true, DryRun: dry})
+			_, err := r.tryStart(kctlmsg.RestoreRequest{TakeOver: true, DryRun: dry})
 			wantRejection(t, err, "--owner-is-gone")
 		}
 		began := time.Now()
-		r.start(private.RestoreRequest{TakeOver: true, OwnerIsGone: true, DryRun: true})
-		if writes := r.store.Requests(objects.Put); writes > 0 || time.Since(began) > 0 {
+		r.start(kctlmsg.RestoreRequest{TakeOver: true, OwnerIsGone: true, DryRun: true})
+		if writes := r.store.Requests(objstore.Put); writes > 0 || time.Since(began) > 0 {
 			t.Errorf("%d objects were written, and --owner-is-gone took %v", writes, time.Since(began))
 		}
 
 		stop()
-		r.start(private.RestoreRequest{TakeOver: true, DryRun: true})
+		r.start(kctlmsg.RestoreRequest{TakeOver: true, DryRun: true})
 		notes := r.start(takeOver).Notes
 		if took := time.Since(began); took != 30*time.Second || strings.Contains(fmt.Sprint(notes), "no heartbeats") {
 			t.Errorf("the plan and the start took %v together, and have the notes %v", took, notes)
 		}
-		r.settle(private.RestoreDone)
+		r.settle(kctlmsg.RestoreDone)
 	})
 }
 
 func TestStaleHeartbeatInLockedBucketIsInconclusive(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		r.backUpTopic().cluster.writeHeartbeat()
-		r.store.SetFault(objectstest.Fault{Err: objects.ErrDenied}, objects.Put)
-		_, err := r.tryStart(private.RestoreRequest{TakeOver: true, DryRun: true})
+		r.store.SetFault(objstoretest.Fault{Err: objstore.ErrDenied}, objstore.Put)
+		_, err := r.tryStart(kctlmsg.RestoreRequest{TakeOver: true, DryRun: true})
 		wantRejection(t, err, "cannot be overwritten")
 	})
 }
@@ -78,7 +78,7 @@ func TestDryRunNotesStillHoldWhenRestoreStarts(t *testing.T) {
 		old.nowMillis += 60_000
 		p.upload()
 		old.writeHeartbeat()
-		planned := r.start(private.RestoreRequest{TakeOver: true, DryRun: true}).Notes
+		planned := r.start(kctlmsg.RestoreRequest{TakeOver: true, DryRun: true}).Notes
 		wantNote(t, planned, "is added to retention.ms")
 		wantNote(t, planned, "until you reset it")
 		time.Sleep(5 * time.Second)
@@ -141,7 +141,7 @@ func TestTakeoverAdoptsAllUploadedRecords(t *testing.T) {
 		r.store.SetRaw(first.catalog, nil) // as if the cluster had died before it wrote that
 
 		plan := r.start(takeAll)
-		r.settle(private.RestoreDone)
+		r.settle(kctlmsg.RestoreDone)
 		recovered := "recovered-" + second.id.Topic.String()
 		wantNote(t, plan.Notes, recovered)
 		for name, p := range map[string]*oldPartition{"first": first, "plain": plain, recovered: second} {
@@ -158,7 +158,7 @@ func TestTakeoverAdoptsAllUploadedRecords(t *testing.T) {
 
 func TestLaterTransactionsAreAdoptedOnlyWithPartial(t *testing.T) {
 	const decided, open, later = 1, 2, 3 // producer ids
-	for _, q := range []private.RestoreRequest{takeOver, takeAll} {
+	for _, q := range []kctlmsg.RestoreRequest{takeOver, takeAll} {
 		withTestCluster(t, func(t *testing.T, r *testCluster) {
 			old := r.oldCluster()
 			p, plain := old.topic("t", 1, tiered, backedUp)[0], old.topic("plain", 1, tiered, backedUp)[0]
@@ -176,7 +176,7 @@ func TestLaterTransactionsAreAdoptedOnlyWithPartial(t *testing.T) {
 			}
 
 			notes := r.start(q).Notes
-			r.settle(private.RestoreDone)
+			r.settle(kctlmsg.RestoreDone)
 			r.wantRecords("plain", plain)
 			want := map[int64]string{0: "decided"}
 			if q.Partial {
@@ -222,7 +222,7 @@ func (p *oldPartition) adoptInNewCluster(generation uint32, pointer metadata.Arc
 
 func TestSecondTakeoverNeverServesAbandonedRecords(t *testing.T) {
 	for _, backup := range []bool{false, true} {
-		for _, q := range []private.RestoreRequest{takeOver, takeAll} {
+		for _, q := range []kctlmsg.RestoreRequest{takeOver, takeAll} {
 			t.Run(fmt.Sprintf("backup=%t partial=%t", backup, q.Partial), func(t *testing.T) {
 				withTestCluster(t, func(t *testing.T, r *testCluster) {
 					old := r.oldCluster()
@@ -252,13 +252,13 @@ func TestSecondTakeoverNeverServesAbandonedRecords(t *testing.T) {
 						r.must(err)
 					case backup:
 						r.must(err)
-						wantNote(t, r.settle(private.RestoreFailed).Errors, p.catalog)
+						wantNote(t, r.settle(kctlmsg.RestoreFailed).Errors, p.catalog)
 						r.start(takeAll)
 					default:
 						wantRejection(t, err, "add --partial")
 						r.start(takeAll)
 					}
-					r.settle(private.RestoreDone)
+					r.settle(kctlmsg.RestoreDone)
 					r.wantRecords("t", p, archive.Range{Start: 4, End: 6})
 				})
 			})
@@ -302,7 +302,7 @@ func TestUploadsOfCancelledTakeoversDoNotBlockTheNextOne(t *testing.T) {
 		r.must(r.propose(metadata.SetStoreOwnership{Next: metadata.StoreOwnership{State: metadata.OwnershipPending, Generation: 3}}))
 		r.must(r.propose(metadata.ReleaseStoreOwnership{}))
 
-		r.must(points.WriteOrigin(t.Context(), r.store, archive.ContinuationOf(2, 1))) // so that one had ended
+		r.must(backupstore.WriteOrigin(t.Context(), r.store, archive.ContinuationOf(2, 1))) // so that one had ended
 		_, err := r.tryStart(takeOver)
 		wantRejection(t, err, "--point "+backup)
 		r.store.SetRaw(archive.OriginKey(2), nil)
@@ -321,7 +321,7 @@ func TestTakeoverAdoptsNoUploadsAbandonedByRollback(t *testing.T) {
 		origin.LastMillis = old.nowMillis
 		p.write(2)
 		old.backUp()
-		r.must(points.WriteOrigin(t.Context(), r.store, origin)) // and that generation's only point is lost
+		r.must(backupstore.WriteOrigin(t.Context(), r.store, origin)) // and that generation's only point is lost
 		r.store.SetRaw(archive.OwnerKey, archive.Owner{Cluster: uuid.UUID{0xc}, Generation: 2}.Encode())
 		_, err := r.tryStart(takeOver)
 		wantRejection(t, err, "--point "+archive.FormatName(origin.Last))
@@ -349,14 +349,14 @@ func TestStartTakesFewRequestsRegardlessOfBackupCount(t *testing.T) {
 			})
 			names, times = append(names, archive.FormatName(old.backUp())), append(times, old.nowMillis)
 		}
-		for q, want := range map[private.RestoreRequest]int{
+		for q, want := range map[kctlmsg.RestoreRequest]int{
 			takeOver: 2999, topicT: 2999, {Topic: "t", Backup: names[7]}: 7, {TakeOver: true, Backup: names[1500]}: 1500,
 			{AtMs: times[1234]}: 1234, {Topic: "t", AtMs: times[2000], Exact: true}: 2001,
 		} {
-			before := r.store.Requests(objects.Get) + r.store.Requests(objects.List)
+			before := r.store.Requests(objstore.Get) + r.store.Requests(objstore.List)
 			q.DryRun = true
 			got := r.start(q).Backup.Name
-			if n := r.store.Requests(objects.Get) + r.store.Requests(objects.List) - before; n > 100 || got != names[want] {
+			if n := r.store.Requests(objstore.Get) + r.store.Requests(objstore.List) - before; n > 100 || got != names[want] {
 				t.Errorf("%+v takes %d requests, and gives %s, want %s", q, n, got, names[want])
 			}
 		}
@@ -382,15 +382,15 @@ func TestBackupChoiceByTimeFollowsLineageAfterRollback(t *testing.T) {
 					}
 					return nil
 				}
-				r.start(private.RestoreRequest{TakeOver: true, AtMs: back, Exact: exact})
-				r.settle(private.RestoreDone)
+				r.start(kctlmsg.RestoreRequest{TakeOver: true, AtMs: back, Exact: exact})
+				r.settle(kctlmsg.RestoreDone)
 				r.store.SetRaw(lost, nil)
 
-				try := func(q private.RestoreRequest) (private.RestorePlan, error) {
+				try := func(q kctlmsg.RestoreRequest) (kctlmsg.RestorePlan, error) {
 					q.Topic, q.As, q.DryRun = cmp.Or(q.Topic, "t"), "copy", true
 					return r.tryStart(q)
 				}
-				for q, want := range map[private.RestoreRequest]string{
+				for q, want := range map[kctlmsg.RestoreRequest]string{
 					{}: kept, {AtMs: then}: kept, {Backup: abandoned}: abandoned,
 				} {
 					plan, err := try(q)
@@ -399,12 +399,12 @@ func TestBackupChoiceByTimeFollowsLineageAfterRollback(t *testing.T) {
 					}
 					wantNote(t, plan.Notes, "abandoned")
 				}
-				_, err := try(private.RestoreRequest{AtMs: then, Exact: true})
+				_, err := try(kctlmsg.RestoreRequest{AtMs: then, Exact: true})
 				wantRejection(t, err, "owner has changed")
-				if _, err = try(private.RestoreRequest{AtMs: back, Exact: true}); (err == nil) != exact {
+				if _, err = try(kctlmsg.RestoreRequest{AtMs: back, Exact: true}); (err == nil) != exact {
 					t.Errorf("after a take-over with exact=%t, --exact to the same time gives %v", exact, err)
 				}
-				if _, err = try(private.RestoreRequest{Topic: "young"}); !strings.Contains(fmt.Sprint(err), "abandoned") {
+				if _, err = try(kctlmsg.RestoreRequest{Topic: "young"}); !strings.Contains(fmt.Sprint(err), "abandoned") {
 					t.Errorf("a topic of the abandoned backups gives %v", err)
 				}
 			})
@@ -415,8 +415,8 @@ func TestBackupChoiceByTimeFollowsLineageAfterRollback(t *testing.T) {
 func TestBackedUpRetentionDoesNotExpireLaterUploadsOnRestore(t *testing.T) {
 	for _, c := range []struct {
 		setting string
-		q       private.RestoreRequest
-	}{{tiered, takeOver}, {backedUp, takeAll}, {backedUp, private.RestoreRequest{Topic: "t", Exact: true}}} {
+		q       kctlmsg.RestoreRequest
+	}{{tiered, takeOver}, {backedUp, takeAll}, {backedUp, kctlmsg.RestoreRequest{Topic: "t", Exact: true}}} {
 		withTestCluster(t, func(t *testing.T, r *testCluster) {
 			old := r.oldCluster()
 			p := old.topic("t", 1, c.setting, "retention.bytes=300", "retention.ms=1000")[0]
@@ -431,7 +431,7 @@ func TestBackedUpRetentionDoesNotExpireLaterUploadsOnRestore(t *testing.T) {
 			}
 			age := time.Since(time.UnixMilli(all.OldestMillis))
 			notes := r.start(c.q).Notes
-			r.settle(private.RestoreDone)
+			r.settle(kctlmsg.RestoreDone)
 			got := r.leader("t", 0).Settings().Topic
 			if got.Retention.Bytes < all.Bytes || got.Retention.Age <= age ||
 				got.Archive.Tiered && got.Archive.LocalBytes != 300 {

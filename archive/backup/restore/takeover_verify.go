@@ -47,7 +47,7 @@ func (c *ingester) checkAdopted(ctx context.Context, failed bool) error {
 		return errNotReady
 	}
 	src := c.source.Load()
-	l, err := src.readLayout(ctx, stored.LostCatalog{ID: id, Pointer: pointer}, c.initial.SkipUnreadable)
+	l, err := src.readLayout(ctx, storereader.LostCatalog{ID: id, Pointer: pointer}, c.initial.SkipUnreadable)
 	if err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func (c *ingester) checkAdopted(ctx context.Context, failed bool) error {
 // checkDataObjects turns the pieces of l that cannot be read into gaps. It reads the batches of the
 // newest pieces, up to limit bytes, and of the others only the index.
 func (c *ingester) checkDataObjects(ctx context.Context, l *layout, limit int64) error {
-	at, firstWhole := stored.Partition{Store: c.source.Load().store, ID: l.id}, len(l.DataObjects)
+	at, firstWhole := storereader.Partition{Store: c.source.Load().store, ID: l.id}, len(l.DataObjects)
 	for ; firstWhole > 0 && limit > 0; firstWhole-- {
 		limit -= l.DataObjects[firstWhole-1].Bytes
 	}
@@ -87,7 +87,7 @@ func (c *ingester) checkDataObjects(ctx context.Context, l *layout, limit int64)
 		} else {
 			err = at.Check(ctx, l.DataObjects[i])
 		}
-		if points.IsLost(err) {
+		if backupstore.IsLost(err) {
 			problems[i], err = err, nil
 		}
 		return err
@@ -150,7 +150,7 @@ func (c *ingester) adoptReadable(ctx context.Context, l *layout, old metadata.Ar
 	name := archive.NewName(im, rand.Uint64())
 	object, pointer, err := l.Encode(l.id, name)
 	if err == nil {
-		err = c.o.Store.Put(ctx, archive.CatalogKey(l.id, name), objects.Bytes(object))
+		err = c.o.Store.Put(ctx, archive.CatalogKey(l.id, name), objstore.Bytes(object))
 	}
 	if err != nil {
 		return err
@@ -207,5 +207,5 @@ func (c *ingester) putFiller(ctx context.Context, l *layout, gap plan.ClosedGap,
 	obj, index := builder.Finish(l.id, name, gap.Aborted)
 	obj.UploadedMillis = c.o.Wall().UnixMilli()
 	l.DataObjects = slices.Insert(l.DataObjects, l.Find(obj.Start), obj)
-	return c.o.Store.Put(ctx, archive.DataObjectKey(l.id, name), objects.Bytes(append(batches, index...)))
+	return c.o.Store.Put(ctx, archive.DataObjectKey(l.id, name), objstore.Bytes(append(batches, index...)))
 }

@@ -36,11 +36,11 @@ import (
 // controller at first.
 type testCluster struct {
 	t       *testing.T
-	store   *objectstest.Memory
+	store   *objstoretest.Memory
 	brokers map[metadata.BrokerID]*broker
 
 	// commitGroups stands in for the group coordinators. Set it before the restore starts.
-	commitGroups func([]extras.RestoredGroup) []*wire.PbGroupCopied
+	commitGroups func([]metasync.RestoredGroup) []*wire.PbGroupCopied
 	// writeFirstBackup stands in for package backup. Set it before a take-over starts.
 	putBackup func() error
 
@@ -62,9 +62,9 @@ var newCluster = uuid.UUID{0xb}
 
 func withTestCluster(t *testing.T, test func(*testing.T, *testCluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		r := &testCluster{t: t, store: objectstest.NewMemory(), brokers: map[metadata.BrokerID]*broker{}}
+		r := &testCluster{t: t, store: objstoretest.NewMemory(), brokers: map[metadata.BrokerID]*broker{}}
 		r.mu.im, r.mu.controller = metadata.Empty(), 1
-		r.commitGroups = func([]extras.RestoredGroup) []*wire.PbGroupCopied { return nil }
+		r.commitGroups = func([]metasync.RestoredGroup) []*wire.PbGroupCopied { return nil }
 		r.putBackup = func() error { return nil }
 		parts := slices.Concat(r.addBroker(1), r.addBroker(2))
 		r.must(r.propose(metadata.SetClusterID{ID: newCluster}))
@@ -80,7 +80,7 @@ func withTestCluster(t *testing.T, test func(*testing.T, *testCluster)) {
 // addBroker returns the parts of the new broker that must be run.
 func (r *testCluster) addBroker(id metadata.BrokerID) []func(context.Context) error {
 	b, quiet := &broker{testCluster: r}, slog.New(slog.DiscardHandler)
-	dirs := logkit.OpenDirs(r.t, storage.DirsOptions{
+	dirs := replicatest.OpenDirs(r.t, storage.DirsOptions{
 		NodeID: int32(id), OnSynced: func(l *commitlog.Log, _ int64) { b.set.OnLogSynced(l) },
 	})
 	r.t.Cleanup(func() { r.must(dirs.Close()) })
@@ -92,7 +92,7 @@ func (r *testCluster) addBroker(id metadata.BrokerID) []func(context.Context) er
 	})
 	b.set = replica.NewSet(replica.Options{
 		BrokerID: id, Dirs: dirs, Logger: quiet, Remote: reader,
-		Subscribe:    func() replica.Subscription { return make(logkit.Updates) }, // propose applies the images
+		Subscribe:    func() replica.Subscription { return make(replicatest.Updates) }, // propose applies the images
 		AlterIngests: func(_ context.Context, c metadata.AlterIngest) error { return r.propose(c) },
 	})
 	b.Service = New(Options{
@@ -171,7 +171,7 @@ func (r *testCluster) electLeader(topic string, move bool) {
 	}
 }
 
-func (r *testCluster) start(q private.RestoreRequest) private.RestorePlan {
+func (r *testCluster) start(q kctlmsg.RestoreRequest) kctlmsg.RestorePlan {
 	r.t.Helper()
 	plan, err := r.tryStart(q)
 	r.must(err)
@@ -179,7 +179,7 @@ func (r *testCluster) start(q private.RestoreRequest) private.RestorePlan {
 }
 
 // tryStart repeats a request while the controller is busy, as kctl does.
-func (r *testCluster) tryStart(q private.RestoreRequest) (private.RestorePlan, error) {
+func (r *testCluster) tryStart(q kctlmsg.RestoreRequest) (kctlmsg.RestorePlan, error) {
 	for {
 		if plan, err := r.controller().Start(r.t.Context(), q); !plan.Busy() {
 			return plan, err
@@ -189,7 +189,7 @@ func (r *testCluster) tryStart(q private.RestoreRequest) (private.RestorePlan, e
 
 // settle lets so much of the bubble's time pass that the restore gets as far as it can, and checks
 // the state that it has then.
-func (r *testCluster) settle(want string) *private.RestoreStatus {
+func (r *testCluster) settle(want string) *kctlmsg.RestoreStatus {
 	r.t.Helper()
 	time.Sleep(5 * time.Second)
 	synctest.Wait()
@@ -201,12 +201,12 @@ func (r *testCluster) settle(want string) *private.RestoreStatus {
 }
 
 // failReads gives the reads of one object a fault, and ends all other faults.
-func (r *testCluster) failReads(key string, fault objectstest.Fault) {
-	r.store.SetFaults(func(q objectstest.Request) objectstest.Fault {
-		if q.Op == objects.Get && q.Name == key {
+func (r *testCluster) failReads(key string, fault objstoretest.Fault) {
+	r.store.SetFaults(func(q objstoretest.Request) objstoretest.Fault {
+		if q.Op == objstore.Get && q.Name == key {
 			return fault
 		}
-		return objectstest.Fault{}
+		return objstoretest.Fault{}
 	})
 }
 
@@ -275,7 +275,7 @@ func (b *broker) Decide(_ context.Context, decision func(controller.View) (metad
 	return b.testCluster.decide(decision)
 }
 
-func (b *broker) CommitRestored(_ context.Context, _ uint64, groups []extras.RestoredGroup) []*wire.PbGroupCopied {
+func (b *broker) CommitRestored(_ context.Context, _ uint64, groups []metasync.RestoredGroup) []*wire.PbGroupCopied {
 	return b.testCluster.commitGroups(groups)
 }
 

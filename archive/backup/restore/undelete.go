@@ -59,13 +59,13 @@ type undelete struct {
 	topic        *retained.Topic
 	unresponsive retained.BrokerErrors
 	logs         []metadata.UndeletedLog
-	notes        []private.Note
+	notes        []kctlmsg.Note
 }
 
 // beginUndelete is begin for an undelete. Nothing changes until the logs have been verified and the
 // plan has been accepted.
-func (s *Service) beginUndelete(ctx context.Context, q private.RestoreRequest, report func(step string),
-) (private.RestorePlan, error) {
+func (s *Service) beginUndelete(ctx context.Context, q kctlmsg.RestoreRequest, report func(step string),
+) (kctlmsg.RestorePlan, error) {
 	q.ID = cmp.Or(q.ID, rand.Text())
 	draw := randomChoices() // every plan must give the topic the id with which the offsets are committed
 	u := &undelete{Service: s, in: plan.Input{
@@ -74,7 +74,7 @@ func (s *Service) beginUndelete(ctx context.Context, q private.RestoreRequest, r
 	}}
 	report("verifying the retained logs")
 	if err := u.describe(ctx); err != nil {
-		return private.RestorePlan{}, err
+		return kctlmsg.RestorePlan{}, err
 	}
 	u.logs = make([]metadata.UndeletedLog, len(u.topic.Logs))
 	p, err := u.decide(ctx, true) // a name that is taken need not wait for the verification
@@ -88,21 +88,21 @@ func (s *Service) beginUndelete(ctx context.Context, q private.RestoreRequest, r
 		p, err = u.decide(ctx, true)
 	}
 	if err != nil {
-		return private.RestorePlan{}, err
+		return kctlmsg.RestorePlan{}, err
 	}
 	report("collecting the offsets of groups")
 	if err := u.awaitOffsetsAndTxns(ctx); err != nil {
-		return private.RestorePlan{}, err
+		return kctlmsg.RestorePlan{}, err
 	}
 	if err := cmp.Or(u.awaitConsumers(ctx, report), u.describe(ctx)); err != nil {
-		return private.RestorePlan{}, err
+		return kctlmsg.RestorePlan{}, err
 	}
 	if !q.DryRun {
 		if err := u.restoreOffsets(ctx, p.Begin.Restore.Topics[0]); err != nil {
-			return private.RestorePlan{}, err
+			return kctlmsg.RestorePlan{}, err
 		}
 		if p, err = u.decide(ctx, false); err != nil {
-			return private.RestorePlan{}, err
+			return kctlmsg.RestorePlan{}, err
 		}
 		s.o.Logger.Info("restoring a deleted topic", "topic", q.Topic, "as", p.Begin.Restore.Topics[0].Name)
 	}
@@ -114,7 +114,7 @@ func (s *Service) beginUndelete(ctx context.Context, q private.RestoreRequest, r
 }
 
 func (u *undelete) notef(format string, args ...any) {
-	note := private.Note{Topic: u.in.Request.Topic, Text: fmt.Sprintf(format, args...)}
+	note := kctlmsg.Note{Topic: u.in.Request.Topic, Text: fmt.Sprintf(format, args...)}
 	if !slices.Contains(u.notes, note) {
 		u.notes = append(u.notes, note)
 	}
@@ -237,21 +237,21 @@ func (u *undelete) restoreOffsets(ctx context.Context, t metadata.RestoredTopic)
 
 // retry calls try until it succeeds, or the timeout has passed.
 func retry(ctx context.Context, timeout time.Duration, try func() error) error {
-	backoff := tick.Backoff{First: minPollInterval, Max: errorBackoff}
+	backoff := timeutil.Backoff{First: minPollInterval, Max: errorBackoff}
 	for until, n := time.Now().Add(timeout), 0; ; n++ {
-		if err := try(); err == nil || time.Now().After(until) || !tick.Sleep(ctx.Done(), backoff.Delay(n)) {
+		if err := try(); err == nil || time.Now().After(until) || !timeutil.Sleep(ctx.Done(), backoff.Delay(n)) {
 			return err
 		}
 	}
 }
 
 // joinUndelete is joinRestore if r or q is an undelete.
-func (s *Service) joinUndelete(r *metadata.Restore, q private.RestoreRequest) (private.RestorePlan, error) {
+func (s *Service) joinUndelete(r *metadata.Restore, q kctlmsg.RestoreRequest) (kctlmsg.RestorePlan, error) {
 	if !r.IsUndelete() || r.Topics[0].Source.String() != q.Deleted || r.Topics[0].Name != cmp.Or(q.As, q.Topic) {
-		return private.RestorePlan{}, busyError(r)
+		return kctlmsg.RestorePlan{}, busyError(r)
 	}
 	topics := plan.RetainedSource{Restore: r}.Describe(s.o.Quorum.Image())
-	return private.RestorePlan{ID: r.ID, Resumed: r.ID != q.ID, Topics: topics, Notes: notesOf(r.Notes...)}, nil
+	return kctlmsg.RestorePlan{ID: r.ID, Resumed: r.ID != q.ID, Topics: topics, Notes: notesOf(r.Notes...)}, nil
 }
 
 // retainedReader reads the retained logs of an undelete.

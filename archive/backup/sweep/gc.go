@@ -1,7 +1,7 @@
-// Package sweep is the garbage collection of the object store. It deletes expired backups (points),
+// Package gc is the garbage collection of the object store. It deletes expired backups (points),
 // and the pieces and catalogs that nothing needs. No other code deletes them. archive.PlanGC and
 // archive.LiveSet decide what is garbage.
-package sweep
+package gc
 
 import (
 	"context"
@@ -28,7 +28,7 @@ var ErrRestoring error = &archive.RejectedError{
 
 // Options configures a Collector.
 type Options struct {
-	Store objects.Store
+	Store objstore.Store
 	// Image returns a metadata image with all changes committed before the call. It fails if this
 	// broker is no longer the controller.
 	Image func(context.Context) (*metadata.Image, error)
@@ -136,7 +136,7 @@ func (s *Collector) Collect(ctx context.Context) error {
 		return errors.Join(interimErr, err)
 	}
 	old, encrypted := map[metadata.PartitionID][]archive.Key{}, map[archive.Key]bool{}
-	if err := s.o.Store.List(ctx, archive.TopicsPrefix, func(o objects.Object) error {
+	if err := s.o.Store.List(ctx, archive.TopicsPrefix, func(o objstore.Object) error {
 		if k, ok := archive.ParseKey(o.Name); ok && !needed.IsRecent(k) {
 			old[k.Partition], encrypted[k] = append(old[k.Partition], k), o.Encrypted
 		}
@@ -145,9 +145,9 @@ func (s *Collector) Collect(ctx context.Context) error {
 		return err
 	}
 	garbage, readErr := s.findGarbage(ctx, needed, old)
-	listed := make([]objects.Object, len(garbage))
+	listed := make([]objstore.Object, len(garbage))
 	for i, k := range garbage { // of an object that is stored in both forms, the next sweep finds the other
-		listed[i] = objects.Object{Name: k.String(), Encrypted: encrypted[k]}
+		listed[i] = objstore.Object{Name: k.String(), Encrypted: encrypted[k]}
 	}
 	if err := remove(ctx, s, generation, listed, s.o.Store.DeleteListed); err != nil {
 		return err
@@ -169,7 +169,7 @@ func (s *Collector) checkMayDelete(ctx context.Context, generation uint32) (*met
 	if generation != 0 && metadata.StampOf(im).Generation != generation {
 		return nil, archive.Rejectedf("the ownership of the object store changed during garbage collection")
 	}
-	return im, stored.CheckOwner(ctx, s.o.Store, im)
+	return im, storereader.CheckOwner(ctx, s.o.Store, im)
 }
 
 // renewInterim writes an interim point, a partial backup of what is uploaded so far, if
@@ -181,7 +181,7 @@ func (s *Collector) renewInterim(ctx context.Context, generation uint32) (used b
 		return false, err
 	}
 	if len(l.Headers)+len(l.Unreadable) == 0 {
-		if used, err := points.HasData(ctx, s.o.Store, archive.TopicsPrefix); !used {
+		if used, err := backupstore.HasData(ctx, s.o.Store, archive.TopicsPrefix); !used {
 			return false, err
 		}
 	}
@@ -213,7 +213,7 @@ func (s *Collector) deleteExpiredBackups(ctx context.Context, generation uint32,
 		return fmt.Errorf("cannot determine which objects are safe to delete: %w", err)
 	}
 	for i, name := range slices.Concat(plan.Horizons, plan.Roots) {
-		switch p, err := points.Read(ctx, s.o.Store, name); {
+		switch p, err := backupstore.Read(ctx, s.o.Store, name); {
 		case err != nil:
 			s.forgetHeaders(name)
 			return errUnreadableBackup(name, err)
@@ -244,15 +244,15 @@ func (s *Collector) findGarbage(
 ) (keys []archive.Key, err error) {
 	ids := slices.SortedFunc(maps.Keys(old), metadata.PartitionID.Compare)
 	found, errs, digests := make([][]archive.Key, len(ids)), make([]error, len(ids)), make([]uint64, len(ids))
-	if err := points.ForEachParallel(len(ids), func(i int) error {
-		p := stored.Partition{Store: s.o.Store, ID: ids[i]}
+	if err := backupstore.ForEachParallel(len(ids), func(i int) error {
+		p := storereader.Partition{Store: s.o.Store, ID: ids[i]}
 		if digests[i] = digest(needed.Catalogs(p.ID), old[p.ID]); digests[i] == s.clean[p.ID] {
 			return nil
 		}
 		found[i], errs[i] = needed.Garbage(p.ID, old[p.ID], func(name metadata.ObjectName) (*archive.Catalog, error) {
 			return p.Catalog(ctx, name)
 		})
-		if points.IsLost(errs[i]) {
+		if backupstore.IsLost(errs[i]) {
 			return nil
 		}
 		return errs[i]
@@ -290,7 +290,7 @@ func digest(catalogs []metadata.ObjectName, old []archive.Key) uint64 {
 // remove deletes objects in batches, and calls checkMayDelete before each batch.
 func remove[T any](ctx context.Context, s *Collector, generation uint32, keys []T, do func(context.Context, ...T) error,
 ) error {
-	for batch := range slices.Chunk(keys, objects.DeleteBatch) {
+	for batch := range slices.Chunk(keys, objstore.DeleteBatch) {
 		if _, err := s.checkMayDelete(ctx, generation); err != nil {
 			return err
 		}
@@ -304,24 +304,24 @@ func remove[T any](ctx context.Context, s *Collector, generation uint32, keys []
 
 // Delete removes one backup, even an unreadable one. The next garbage collection removes the
 // objects that only this backup needed. A dry run adds a note for each deleted topic in it.
-func (s *Collector) Delete(ctx context.Context, q private.DeleteBackupRequest) (private.Backup, error) {
-	name, err := points.ParseName(q.Backup)
+func (s *Collector) Delete(ctx context.Context, q kctlmsg.DeleteBackupRequest) (kctlmsg.Backup, error) {
+	name, err := backupstore.ParseName(q.Backup)
 	if err != nil {
-		return private.Backup{}, err
+		return kctlmsg.Backup{}, err
 	}
 	if err := s.removing.Acquire(ctx); err != nil {
-		return private.Backup{}, err
+		return kctlmsg.Backup{}, err
 	}
 	defer s.removing.Release()
-	h, err := points.ReadHeader(ctx, s.o.Store, name)
-	p := points.Describe(h)
+	h, err := backupstore.ReadHeader(ctx, s.o.Store, name)
+	p := backupstore.Describe(h)
 	switch {
-	case errors.Is(err, objects.ErrNotFound):
-		return private.Backup{}, points.NotFound(q.Backup)
-	case points.IsLost(err):
-		p = private.Backup{Name: q.Backup, Error: err.Error()}
+	case errors.Is(err, objstore.ErrNotFound):
+		return kctlmsg.Backup{}, backupstore.NotFound(q.Backup)
+	case backupstore.IsLost(err):
+		p = kctlmsg.Backup{Name: q.Backup, Error: err.Error()}
 	case err != nil:
-		return private.Backup{}, err
+		return kctlmsg.Backup{}, err
 	}
 	if q.DryRun {
 		im, err := s.checkMayDelete(ctx, 0)
@@ -335,15 +335,15 @@ func (s *Collector) Delete(ctx context.Context, q private.DeleteBackupRequest) (
 }
 
 func (s *Collector) deletedTopicsIn(ctx context.Context, name metadata.ObjectName, im *metadata.Image,
-) (notes []private.Note) {
-	p, err := points.Read(ctx, s.o.Store, name)
+) (notes []kctlmsg.Note) {
+	p, err := backupstore.Read(ctx, s.o.Store, name)
 	if err != nil {
 		return nil // an unreadable backup can be deleted too
 	}
 	for id := range p.Pointers() {
 		t, _ := p.Image.TopicByID(id.Topic)
 		if _, exists := im.TopicByID(t.ID); !exists {
-			notes = append(notes, private.Note{
+			notes = append(notes, kctlmsg.Note{
 				Topic: t.Name, Text: "this backup contains the deleted topic " + t.Name + "; deleting the backup " +
 					"also deletes that topic's data, unless another backup contains the data too",
 			})

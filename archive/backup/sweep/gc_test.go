@@ -1,4 +1,4 @@
-package sweep
+package gc
 
 import (
 	"context"
@@ -64,7 +64,7 @@ func TestGCDeletesNothingIfBackupOrOwnerCannotBeConfirmed(t *testing.T) {
 			w.must(w.apply(metadata.AlterRestore{Restore: metadata.Restore{ID: "r"}}))
 		}, "a restore is in progress"},
 		"a point under another key": {func(w *world, second *archive.Backup) {
-			w.unreadable[archive.BackupKey(second.Name)] = objects.ErrWrongKey
+			w.unreadable[archive.BackupKey(second.Name)] = objstore.ErrWrongKey
 		}, "is readable or is deleted"},
 		"a point whose body is damaged": {func(w *world, second *archive.Backup) {
 			w.objects[archive.BackupKey(second.Name)][archive.BackupHeaderBytes+20]++
@@ -161,17 +161,17 @@ func TestDelete(t *testing.T) {
 	w, _, second := faultFreeWorld(t)
 	w.operator = true
 	ctx, key := context.Background(), archive.BackupKey(second.Name)
-	q := private.DeleteBackupRequest{Backup: archive.FormatName(second.Name), DryRun: true}
+	q := kctlmsg.DeleteBackupRequest{Backup: archive.FormatName(second.Name), DryRun: true}
 	if p, err := w.collector.Delete(ctx, q); err != nil || p.TimeMs != second.TimeMillis || len(w.removed) > 0 {
 		t.Fatalf("a dry run gave %+v, %v and deleted %v", p, err, w.removed)
 	}
-	q.DryRun, w.unreadable[key] = false, objects.ErrCorrupt
+	q.DryRun, w.unreadable[key] = false, objstore.ErrCorrupt
 	if p, err := w.collector.Delete(ctx, q); err != nil || p.Error == "" || !slices.Equal(w.removed, []string{key}) {
 		t.Fatalf("deleting a damaged point gave %+v, %v and deleted %v", p, err, w.removed)
 	}
 	clear(w.unreadable)
 	for _, name := range []string{q.Backup, "", "../owner"} {
-		_, err := w.collector.Delete(ctx, private.DeleteBackupRequest{Backup: name})
+		_, err := w.collector.Delete(ctx, kctlmsg.DeleteBackupRequest{Backup: name})
 		if !errors.As(err, new(*archive.NotFoundError)) {
 			t.Errorf("deleting %q gave %v", name, err)
 		}

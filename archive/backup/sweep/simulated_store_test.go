@@ -1,4 +1,4 @@
-package sweep
+package gc
 
 import (
 	"context"
@@ -19,7 +19,7 @@ var errUnavailable = errors.New("the store is away")
 // run.
 type store struct{ *world }
 
-func (s store) Put(_ context.Context, name string, body objects.Body) (err error) {
+func (s store) Put(_ context.Context, name string, body objstore.Body) (err error) {
 	s.objects[name], err = io.ReadAll(body.Open())
 	return err
 }
@@ -37,7 +37,7 @@ func (s store) read(name string) ([]byte, error) {
 	if err := s.unreadable[name]; err != nil {
 		return nil, err
 	} else if s.objects[name] == nil {
-		return nil, objects.ErrNotFound
+		return nil, objstore.ErrNotFound
 	}
 	return s.objects[name], nil
 }
@@ -52,7 +52,7 @@ func (s store) GetRange(_ context.Context, name string, offset int64, p []byte) 
 
 // List is unordered and stale: it may show deleted objects, and lack objects that were written
 // under the current controller. Objects from before that controller's term are always listed.
-func (s store) List(_ context.Context, dir string, each func(objects.Object) error) error {
+func (s store) List(_ context.Context, dir string, each func(objstore.Object) error) error {
 	s.interfere()
 	names := slices.Sorted(maps.Keys(s.objects))
 	if s.faults {
@@ -64,7 +64,7 @@ func (s store) List(_ context.Context, dir string, each func(objects.Object) err
 		if !strings.HasPrefix(name, dir) {
 			continue
 		}
-		if err := each(objects.Object{Name: name, Size: int64(len(s.objects[name]))}); err != nil {
+		if err := each(objstore.Object{Name: name, Size: int64(len(s.objects[name]))}); err != nil {
 			return err
 		}
 		if s.faults && s.chance(300) {
@@ -75,14 +75,14 @@ func (s store) List(_ context.Context, dir string, each func(objects.Object) err
 	return nil
 }
 
-func (s store) ListAfter(ctx context.Context, dir, after string) (page []objects.Object, more bool, err error) {
-	err = s.List(ctx, dir, func(o objects.Object) error {
+func (s store) ListAfter(ctx context.Context, dir, after string) (page []objstore.Object, more bool, err error) {
+	err = s.List(ctx, dir, func(o objstore.Object) error {
 		if o.Name > after {
 			page = append(page, o)
 		}
 		return nil
 	})
-	slices.SortFunc(page, func(a, b objects.Object) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(page, func(a, b objstore.Object) int { return strings.Compare(a.Name, b.Name) })
 	return slices.Compact(page), false, err
 }
 
@@ -105,7 +105,7 @@ func (s store) Delete(_ context.Context, names ...string) error {
 	return nil
 }
 
-func (s store) DeleteListed(ctx context.Context, listed ...objects.Object) error {
+func (s store) DeleteListed(ctx context.Context, listed ...objstore.Object) error {
 	var names []string
 	for _, o := range listed {
 		names = append(names, o.Name)
@@ -113,4 +113,4 @@ func (s store) DeleteListed(ctx context.Context, listed ...objects.Object) error
 	return s.Delete(ctx, names...)
 }
 
-func (store) KeyOf(context.Context, string) (string, error) { return "", objects.ErrNotFound }
+func (store) KeyOf(context.Context, string) (string, error) { return "", objstore.ErrNotFound }

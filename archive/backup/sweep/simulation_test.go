@@ -1,4 +1,4 @@
-package sweep
+package gc
 
 import (
 	"context"
@@ -458,7 +458,7 @@ func (w *world) anyBackup() *archive.Backup {
 func (w *world) deleteBackup() {
 	if p := w.anyBackup(); p != nil && len(w.collector.removing) == 0 {
 		w.operator = true
-		_, _ = w.collector.Delete(context.Background(), private.DeleteBackupRequest{Backup: archive.FormatName(p.Name)})
+		_, _ = w.collector.Delete(context.Background(), kctlmsg.DeleteBackupRequest{Backup: archive.FormatName(p.Name)})
 		w.operator = false
 	}
 }
@@ -476,7 +476,7 @@ func (w *world) corrupt() {
 	if w.chance(2) {
 		return
 	}
-	err := []error{errUnavailable, objects.ErrCorrupt, objects.ErrWrongKey}[w.rand.IntN(3)]
+	err := []error{errUnavailable, objstore.ErrCorrupt, objstore.ErrWrongKey}[w.rand.IntN(3)]
 	if p := w.anyBackup(); p != nil && w.chance(2) {
 		w.unreadable[archive.BackupKey(p.Name)] = err
 	} else if p != nil {
@@ -539,9 +539,9 @@ func (w *world) recover() {
 	lost := w.im
 	w.im = w.history[w.rand.IntN(len(w.history))]
 	w.must(w.apply(metadata.ReleaseStoreOwnership{}))
-	plan, err := points.PlanClaim(context.Background(), store{w}, w.im, false)
+	plan, err := backupstore.PlanClaim(context.Background(), store{w}, w.im, false)
 	w.must(err)
-	w.must(points.CompareAndSwapOwner(context.Background(), store{w}, plan.Previous, plan.Next))
+	w.must(backupstore.CompareAndSwapOwner(context.Background(), store{w}, plan.Previous, plan.Next))
 	held := metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: plan.Next.Generation}
 	w.must(w.apply(metadata.SetStoreOwnership{Previous: metadata.ArchivesOf(w.im).Ownership(), Next: held}))
 	w.must(w.apply(metadata.AdoptArchives{Generation: held.Generation, Entries: plan.Adopt}))

@@ -1,4 +1,4 @@
-package objectstest
+package objstoretest
 
 import (
 	"context"
@@ -17,7 +17,7 @@ var ErrUnavailable = errors.New("the store is away")
 // Request describes a request to the rule of SetFaults. Name is the object's name as stored. For a
 // Delete it is the first of the names.
 type Request struct {
-	Op   objects.Op
+	Op   objstore.Op
 	Name string
 }
 
@@ -35,8 +35,8 @@ type Fault struct {
 type Faults struct {
 	mu       sync.Mutex
 	rule     func(Request) Fault
-	requests map[objects.Op]int
-	bytes    map[objects.Op]int64
+	requests map[objstore.Op]int
+	bytes    map[objstore.Op]int64
 }
 
 // SetFaults makes rule decide the fault of each request from now on; nil ends all faults. The rule
@@ -49,7 +49,7 @@ func (f *Faults) SetFaults(rule func(Request) Fault) {
 
 // SetFault gives the same fault to all requests of the kinds in ops. Without ops, it applies to
 // every request.
-func (f *Faults) SetFault(fault Fault, ops ...objects.Op) {
+func (f *Faults) SetFault(fault Fault, ops ...objstore.Op) {
 	f.SetFaults(func(r Request) Fault {
 		if len(ops) == 0 || slices.Contains(ops, r.Op) {
 			return fault
@@ -59,14 +59,14 @@ func (f *Faults) SetFault(fault Fault, ops ...objects.Op) {
 }
 
 // Requests returns how many requests of a kind have arrived, failed ones included.
-func (f *Faults) Requests(op objects.Op) int {
+func (f *Faults) Requests(op objstore.Op) int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.requests[op]
 }
 
 // Bytes returns how many bytes of objects the requests of a kind have moved.
-func (f *Faults) Bytes(op objects.Op) int64 {
+func (f *Faults) Bytes(op objstore.Op) int64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.bytes[op]
@@ -109,7 +109,7 @@ var ErrResponseLost = errors.New("the connection was lost")
 func (f *Faults) arrive(r Request) Fault {
 	f.mu.Lock()
 	if f.requests == nil {
-		f.requests, f.bytes = map[objects.Op]int{}, map[objects.Op]int64{}
+		f.requests, f.bytes = map[objstore.Op]int{}, map[objstore.Op]int64{}
 	}
 	f.requests[r.Op]++
 	rule := f.rule
@@ -121,7 +121,7 @@ func (f *Faults) arrive(r Request) Fault {
 }
 
 func (f Fault) wait(ctx context.Context) error {
-	if f.Delay > 0 && !tick.Sleep(ctx.Done(), f.Delay) {
+	if f.Delay > 0 && !timeutil.Sleep(ctx.Done(), f.Delay) {
 		return ctx.Err()
 	}
 	if f.Hold != nil {

@@ -1,5 +1,5 @@
-// Package open makes the client of a store from its settings.
-package open
+// Package provider makes the client of a store from its settings.
+package provider
 
 import (
 	"errors"
@@ -18,7 +18,7 @@ import (
 // Open returns a client for the object store that c describes. It reads the key and certificate
 // files that c names, but makes no request. It sets o.Keys and o.Timeout from c. Close the client
 // when it is no longer needed.
-func Open(c config.Store, o objects.Options) (*objects.Client, error) {
+func Open(c config.Store, o objstore.Options) (*objstore.Client, error) {
 	at, err := config.ParseStoreLocation(c.URL)
 	if err != nil {
 		return nil, err
@@ -28,7 +28,7 @@ func Open(c config.Store, o objects.Options) (*objects.Client, error) {
 	}
 	o.Timeout = c.Timeout
 	if at.Bucket == "" {
-		return objects.New(objects.NewDir(at.Path), o), nil
+		return objstore.New(objstore.NewDir(at.Path), o), nil
 	}
 	var ca []byte
 	if c.CA != "" {
@@ -40,12 +40,12 @@ func Open(c config.Store, o objects.Options) (*objects.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return objects.New(bucket, o), nil
+	return objstore.New(bucket, o), nil
 }
 
 // OpenReadOnly opens the object store at url for reading only. settings are broker options such as
 // karst.store.endpoint. Options that are not about a store are ignored.
-func OpenReadOnly(url string, settings map[string]string, warn func(string)) (*objects.Client, error) {
+func OpenReadOnly(url string, settings map[string]string, warn func(string)) (*objstore.Client, error) {
 	all := map[string]string{}
 	maps.Copy(all, settings)
 	all["karst.store"] = url
@@ -53,16 +53,16 @@ func OpenReadOnly(url string, settings map[string]string, warn func(string)) (*o
 	if err != nil {
 		return nil, err
 	}
-	return Open(c, objects.Options{ReadOnly: true, Warn: warn})
+	return Open(c, objstore.Options{ReadOnly: true, Warn: warn})
 }
 
 // readKeys parses value as encryption keys, or as the path of a file with keys. Errors never quote
 // value, which may be secret.
-func readKeys(value string) (objects.Keys, error) {
+func readKeys(value string) (objstore.Keys, error) {
 	if value == "" {
 		return nil, nil
 	}
-	keys, err := objects.ParseKeys(string(textfile.ToUTF8([]byte(value))))
+	keys, err := objstore.ParseKeys(string(textfile.ToUTF8([]byte(value))))
 	if err == nil || strings.ContainsAny(value, "\n,") {
 		return keys, err
 	}
@@ -73,7 +73,7 @@ func readKeys(value string) (objects.Keys, error) {
 	} else if readErr != nil {
 		return nil, readErr
 	}
-	return objects.ParseKeys(string(text))
+	return objstore.ParseKeys(string(text))
 }
 
 // adviceForKey puts the existing key first, because a new one cannot read what is stored.

@@ -1,4 +1,4 @@
-package open
+package provider
 
 import (
 	"fmt"
@@ -11,7 +11,7 @@ import (
 )
 
 func TestKeyErrorAdvisesKeepingTheExistingKey(t *testing.T) {
-	_, err := Open(config.Store{URL: "file:///store", Key: t.TempDir() + "/missing"}, objects.Options{})
+	_, err := Open(config.Store{URL: "file:///store", Key: t.TempDir() + "/missing"}, objstore.Options{})
 	if !strings.Contains(fmt.Sprint(err), "use the cluster's existing key") {
 		t.Errorf("a missing file: %v", err)
 	}

@@ -31,11 +31,11 @@ func (c cloud) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-func (c cloud) asGoogle(t *testing.T) *objects.Client {
+func (c cloud) asGoogle(t *testing.T) *objstore.Client {
 	store := config.Store{Endpoint: "https://storage.googleapis.com", AccessKey: "a", SecretKey: "s"}
 	bucket, err := s3.New(s3.Options{Store: store, Location: config.StoreLocation{Bucket: "acme"}, Transport: c})
 	must(t, err)
-	return objects.New(bucket, objects.Options{})
+	return objstore.New(bucket, objstore.Options{})
 }
 
 func TestUnbatchedDeleteSendsOneRequestPerStoredObject(t *testing.T) {
@@ -53,12 +53,12 @@ func TestUnbatchedDeleteSendsOneRequestPerStoredObject(t *testing.T) {
 			deleted.Add(1)
 			return http.StatusNoContent, ""
 		}).asGoogle(t)
-		listed := make([]objects.Object, objects.DeleteBatch)
+		listed := make([]objstore.Object, objstore.DeleteBatch)
 		for i := range listed {
-			listed[i] = objects.Object{Name: fmt.Sprint(i, ".piece"), Encrypted: true}
+			listed[i] = objstore.Object{Name: fmt.Sprint(i, ".piece"), Encrypted: true}
 		}
 		must(t, errors.Join(s.DeleteListed(t.Context(), listed...), s.Delete(t.Context(), "unlisted.piece")))
-		if deleted.Load() != objects.DeleteBatch+1 {
+		if deleted.Load() != objstore.DeleteBatch+1 {
 			t.Errorf("%d deletions", deleted.Load())
 		}
 	})
@@ -74,7 +74,7 @@ func TestThrottledRequestIsRetriedUntilTheTimeout(t *testing.T) {
 				}
 				return http.StatusOK, "x"
 			}).asGoogle(t)
-			if _, err := s.Get(t.Context(), "a"); !errors.Is(err, objects.ErrThrottled) {
+			if _, err := s.Get(t.Context(), "a"); !errors.Is(err, objstore.ErrThrottled) {
 				t.Errorf("%s for longer than the timeout: %v", code, err)
 			}
 			_, err := s.Get(t.Context(), "a")

@@ -39,8 +39,8 @@ func (c credentialChain) RetrieveWithCredContext(*credentials.CredContext) (cred
 	case !missing:
 		return v, err
 	case c.role:
-		return v, fmt.Errorf("%w: %w", objects.ErrRejected, err)
+		return v, fmt.Errorf("%w: %w", objstore.ErrRejected, err)
 	}
 	return v, fmt.Errorf("%w: %w; set karst.store.access.key and karst.store.secret.key, "+
-		"or karst.store.credentials=role", objects.ErrRejected, err)
+		"or karst.store.credentials=role", objstore.ErrRejected, err)
 }

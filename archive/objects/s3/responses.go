@@ -21,7 +21,7 @@ import (
 
 var errNotS3 = errors.New("the server reported success, but its response is not a valid S3 response")
 
-// maxResponseBytes is far more than the answer to a deletion of objects.DeleteBatch names has.
+// maxResponseBytes is far more than the answer to a deletion of objstore.DeleteBatch names has.
 const maxResponseBytes = 8 << 20
 
 // checkedTransport sends the requests of one call with that call's context, and checks the answers.

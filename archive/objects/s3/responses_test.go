@@ -22,25 +22,25 @@ func TestSuccessStatusRequiresAValidS3Response(t *testing.T) {
 		notS3   = "not a valid S3 response"
 	)
 	for _, c := range []struct {
-		op               objects.Op
+		op               objstore.Op
 		etag, body, want string
 	}{
-		{objects.Put, md5, "", "<nil>"},
-		{objects.Put, `"of-a-kms-key"`, "\n", "<nil>"},
-		{objects.Put, md5, "<PutObjectResult/>", "<nil>"},
-		{objects.Put, "", failure, "InternalError"},
-		{objects.Put, md5, "  " + failure, "InternalError"},
-		{objects.Put, md5, "<Error><Code>Inter", "put a.piece"},
-		{objects.Put, "", "", notS3},
-		{objects.Put, `"1"`, page, notS3},
-		{objects.Put, `W/"1"`, `{"error":"no backend"}`, notS3},
-		{objects.Delete, "", "<DeleteResult/>", "<nil>"},
-		{objects.Delete, "", failure, "InternalError"},
-		{objects.Delete, "", page, notS3},
-		{objects.Delete, "", "", notS3},
-		{objects.Get, md5, "hello", "<nil>"},
-		{objects.Get, "", failure, notS3},
-		{objects.Get, `"1"`, page, notS3},
+		{objstore.Put, md5, "", "<nil>"},
+		{objstore.Put, `"of-a-kms-key"`, "\n", "<nil>"},
+		{objstore.Put, md5, "<PutObjectResult/>", "<nil>"},
+		{objstore.Put, "", failure, "InternalError"},
+		{objstore.Put, md5, "  " + failure, "InternalError"},
+		{objstore.Put, md5, "<Error><Code>Inter", "put a.piece"},
+		{objstore.Put, "", "", notS3},
+		{objstore.Put, `"1"`, page, notS3},
+		{objstore.Put, `W/"1"`, `{"error":"no backend"}`, notS3},
+		{objstore.Delete, "", "<DeleteResult/>", "<nil>"},
+		{objstore.Delete, "", failure, "InternalError"},
+		{objstore.Delete, "", page, notS3},
+		{objstore.Delete, "", "", notS3},
+		{objstore.Get, md5, "hello", "<nil>"},
+		{objstore.Get, "", failure, notS3},
+		{objstore.Get, `"1"`, page, notS3},
 	} {
 		s := (&recorder{resp: func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("ETag", c.etag)
@@ -49,14 +49,14 @@ func TestSuccessStatusRequiresAValidS3Response(t *testing.T) {
 		}}).client(t, withKeys)
 		var err error
 		switch c.op {
-		case objects.Put:
+		case objstore.Put:
 			err = s.Put(t.Context(), "a.piece", hello)
-		case objects.Delete:
+		case objstore.Delete:
 			err = s.Delete(t.Context(), "a.piece")
 		default:
 			_, err = s.Get(t.Context(), "a.piece")
 		}
-		if !strings.Contains(fmt.Sprint(err), c.want) || errors.Is(err, objects.ErrRejected) {
+		if !strings.Contains(fmt.Sprint(err), c.want) || errors.Is(err, objstore.ErrRejected) {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}
@@ -69,8 +69,8 @@ func TestNoSuchKeyOnListingReportsWrongEndpoint(t *testing.T) {
 		w.WriteHeader(http.StatusNotFound)
 		_, _ = io.WriteString(w, "<Error><Code>NoSuchKey</Code></Error>")
 	}}).client(t, withKeys)
-	err := s.List(t.Context(), "checks/", func(objects.Object) error { return nil })
-	if errors.Is(err, objects.ErrNotFound) || !strings.Contains(fmt.Sprint(err), "must not contain the bucket name") {
+	err := s.List(t.Context(), "checks/", func(objstore.Object) error { return nil })
+	if errors.Is(err, objstore.ErrNotFound) || !strings.Contains(fmt.Sprint(err), "must not contain the bucket name") {
 		t.Error(err)
 	}
 }

@@ -1,4 +1,4 @@
-// Package s3 is the objects.Backend of an S3-compatible bucket, over minio-go.
+// Package s3 is the objstore.Backend of an S3-compatible bucket, over minio-go.
 //
 // It uses the four requests that every such server has: PUT with Content-MD5 and an unsigned
 // payload, GET with a range, a listing and a batch deletion. It needs no conditional or multipart
@@ -39,10 +39,10 @@ type Options struct {
 	Location  config.StoreLocation
 	CA        []byte            // PEM certificates to trust in addition to the system's
 	Transport http.RoundTripper // nil: the network
-	Warn      func(string)      // see objects.Options
+	Warn      func(string)      // see objstore.Options
 }
 
-// Bucket is the objects.Backend for one prefix in an S3 bucket.
+// Bucket is the objstore.Backend for one prefix in an S3 bucket.
 type Bucket struct {
 	name, prefix string // prefix is empty or ends in a slash
 	endpoint     *url.URL
@@ -121,15 +121,15 @@ func (b *Bucket) newClient(ctx context.Context) (*minio.Core, error) {
 		Transport: checkedTransport{ctx, b.transport()},
 	})
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", objects.ErrRejected, err)
+		return nil, fmt.Errorf("%w: %w", objstore.ErrRejected, err)
 	}
 	// private endpoints and firewalls know only the host names without "dualstack"
 	c.SetS3EnableDualstack(false)
 	return c, nil
 }
 
-// Put implements objects.Backend.
-func (b *Bucket) Put(ctx context.Context, name string, body objects.Body) error {
+// Put implements objstore.Backend.
+func (b *Bucket) Put(ctx context.Context, name string, body objstore.Body) error {
 	c, err := b.newClient(ctx)
 	if err != nil {
 		return err
@@ -144,7 +144,7 @@ func (b *Bucket) Put(ctx context.Context, name string, body objects.Body) error 
 	return b.translateError(err)
 }
 
-// Open implements objects.Backend.
+// Open implements objstore.Backend.
 func (b *Bucket) Open(ctx context.Context, name string, offset, length int64) (io.ReadCloser, int64, error) {
 	c, err := b.newClient(ctx)
 	if err != nil {
@@ -165,9 +165,9 @@ func (b *Bucket) Open(ctx context.Context, name string, offset, length int64) (i
 	case info.ETag == "" || strings.HasPrefix(info.ContentType, "text/html"):
 		err = fmt.Errorf("request to %s failed: %w", b.endpoint.Host, errNotS3)
 	case offset > 0 && !strings.HasPrefix(header.Get("Content-Range"), fmt.Sprintf("bytes %d-", offset)):
-		err = fmt.Errorf("%w: the server does not support range requests", objects.ErrRejected)
+		err = fmt.Errorf("%w: the server does not support range requests", objstore.ErrRejected)
 	case info.Size < 0:
-		err = fmt.Errorf("%w: the response has no Content-Length", objects.ErrRejected)
+		err = fmt.Errorf("%w: the response has no Content-Length", objstore.ErrRejected)
 	case length >= 0:
 		return r, min(length, info.Size), nil
 	default:
@@ -176,17 +176,17 @@ func (b *Bucket) Open(ctx context.Context, name string, offset, length int64) (i
 	return nil, 0, errors.Join(err, r.Close())
 }
 
-// List implements objects.Backend.
-func (b *Bucket) List(ctx context.Context, dir, token string) (page []objects.Object, next string, err error) {
+// List implements objstore.Backend.
+func (b *Bucket) List(ctx context.Context, dir, token string) (page []objstore.Object, next string, err error) {
 	return b.list(ctx, dir, "", token)
 }
 
-// ListAfter implements objects.Seeker.
-func (b *Bucket) ListAfter(ctx context.Context, dir, after string) (page []objects.Object, next string, err error) {
+// ListAfter implements objstore.Seeker.
+func (b *Bucket) ListAfter(ctx context.Context, dir, after string) (page []objstore.Object, next string, err error) {
 	return b.list(ctx, dir, b.prefix+after, "")
 }
 
-func (b *Bucket) list(ctx context.Context, dir, after, token string) (page []objects.Object, next string, err error) {
+func (b *Bucket) list(ctx context.Context, dir, after, token string) (page []objstore.Object, next string, err error) {
 	c, err := b.newClient(ctx)
 	if err != nil {
 		return nil, "", err
@@ -195,7 +195,7 @@ func (b *Bucket) list(ctx context.Context, dir, after, token string) (page []obj
 	if minio.ToErrorResponse(err).Code == minio.NoSuchKey {
 		// The server found the bucket in the host name, and took the path for an object's name.
 		return nil, "", fmt.Errorf("%w: %s treated a listing as a request for an object; karst.store.endpoint must "+
-			"not contain the bucket name", objects.ErrRejected, b.endpoint.Host)
+			"not contain the bucket name", objstore.ErrRejected, b.endpoint.Host)
 	}
 	if err != nil {
 		return nil, "", b.translateError(err)
@@ -207,7 +207,7 @@ func (b *Bucket) list(ctx context.Context, dir, after, token string) (page []obj
 	}
 	for _, o := range result.Contents {
 		if name, ours := strings.CutPrefix(o.Key, b.prefix); ours && strings.HasPrefix(name, dir) {
-			page = append(page, objects.Object{Name: name, Size: o.Size})
+			page = append(page, objstore.Object{Name: name, Size: o.Size})
 		}
 	}
 	if result.IsTruncated {
@@ -216,10 +216,10 @@ func (b *Bucket) list(ctx context.Context, dir, after, token string) (page []obj
 	return page, next, nil
 }
 
-// DeletesSingly implements objects.SingleDeleter: minio-go sends Google Cloud Storage no batches.
+// DeletesSingly implements objstore.SingleDeleter: minio-go sends Google Cloud Storage no batches.
 func (b *Bucket) DeletesSingly() bool { return s3utils.IsGoogleEndpoint(*b.endpoint) }
 
-// Delete implements objects.Backend.
+// Delete implements objstore.Backend.
 func (b *Bucket) Delete(ctx context.Context, names []string) error {
 	c, err := b.newClient(ctx)
 	if err != nil {
@@ -236,20 +236,20 @@ func (b *Bucket) Delete(ctx context.Context, names []string) error {
 		return b.translateError(err)
 	}
 	for r := range results { // Read all results, even after an error: minio-go may yield again after a break.
-		if failure := b.translateError(r.Err); err == nil && !errors.Is(failure, objects.ErrNotFound) {
+		if failure := b.translateError(r.Err); err == nil && !errors.Is(failure, objstore.ErrNotFound) {
 			err = failure
 		}
 	}
 	return cmp.Or(err, ctx.Err())
 }
 
-// translateError translates an error from minio-go into one of the errors of package objects, where
+// translateError translates an error from minio-go into one of the errors of package objstore, where
 // one fits. Its message names the setting that mends the problem.
 func (b *Bucket) translateError(err error) error {
 	if failure, ok := errors.AsType[*url.Error](err); ok {
 		if _, untrusted := errors.AsType[*tls.CertificateVerificationError](err); untrusted {
 			return fmt.Errorf("%w: %w; set karst.store.ca to the server's certificate authority (CA)",
-				objects.ErrRejected, failure.Err)
+				objstore.ErrRejected, failure.Err)
 		}
 		return fmt.Errorf("request to %s failed: %w", b.endpoint.Host, failure.Err)
 	}
@@ -258,7 +258,7 @@ func (b *Bucket) translateError(err error) error {
 		return err
 	}
 	rejected := func(format string, args ...any) error {
-		return fmt.Errorf("%w: %s", objects.ErrRejected, fmt.Sprintf(format, args...))
+		return fmt.Errorf("%w: %s", objstore.ErrRejected, fmt.Sprintf(format, args...))
 	}
 	if e.StatusCode == http.StatusForbidden || e.Code == "ExpiredToken" {
 		b.credentials.Expire() // the credentials file may have newer credentials by now
@@ -270,12 +270,12 @@ func (b *Bucket) translateError(err error) error {
 		// missing object.
 		return fmt.Errorf("%s returned 404, but not as a valid S3 response", b.endpoint.Host)
 	case e.Code == minio.NoSuchKey:
-		return objects.ErrNotFound
+		return objstore.ErrNotFound
 	case strings.HasPrefix(e.Code, "SlowDown") || e.StatusCode == http.StatusTooManyRequests,
 		e.StatusCode == http.StatusServiceUnavailable && e.XMLName.Local != "": // not a proxy without its server
-		return fmt.Errorf("%w (%s)", objects.ErrThrottled, detail)
+		return fmt.Errorf("%w (%s)", objstore.ErrThrottled, detail)
 	case e.Code == "InvalidObjectState":
-		return objects.ErrColdStorage
+		return objstore.ErrColdStorage
 	case e.Code == minio.NoSuchBucket:
 		return rejected("%s has no bucket %s; create it first", b.endpoint.Host, b.name)
 	case e.Code == "InvalidAccessKeyId" || e.Code == "SignatureDoesNotMatch":
@@ -285,7 +285,7 @@ func (b *Bucket) translateError(err error) error {
 	case e.Region != "" && e.Region != b.region && e.StatusCode < http.StatusInternalServerError:
 		return rejected("the bucket is not in region %s; set karst.store.region=%s", b.region, e.Region)
 	case e.Code == minio.AccessDenied || e.StatusCode == http.StatusForbidden:
-		return fmt.Errorf("%w (%s)", objects.ErrDenied, detail)
+		return fmt.Errorf("%w (%s)", objstore.ErrDenied, detail)
 	}
 	return errors.New(detail)
 }

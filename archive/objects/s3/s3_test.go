@@ -43,42 +43,42 @@ func must(t testing.TB, err error) {
 	}
 }
 
-var hello = objects.Bytes([]byte("hello"))
+var hello = objstore.Bytes([]byte("hello"))
 
 // `make interop` runs this test on SeaweedFS.
 func TestBucketKeepsTheContract(t *testing.T) {
 	server := s3test.StartReal(t)
-	objectstest.RunContractTests(t, server.Store(nil), 1010)
-	objectstest.RunContractTests(t, server.Store(map[string]string{
+	objstoretest.RunContractTests(t, server.Store(nil), 1010)
+	objstoretest.RunContractTests(t, server.Store(map[string]string{
 		"karst.store": s3test.URL + " 2/ü+%", "karst.store.key": strings.Repeat("01", 32),
 	}), 5)
 	if os.Getenv("WEED") != "" {
 		err := server.Store(map[string]string{"karst.store.secret.key": "wrong"}).Put(t.Context(), "a", hello)
-		if !errors.Is(err, objects.ErrRejected) || !strings.Contains(err.Error(), "secret key is incorrect") {
+		if !errors.Is(err, objstore.ErrRejected) || !strings.Contains(err.Error(), "secret key is incorrect") {
 			t.Errorf("with a wrong secret: %v", err)
 		}
 	}
 }
 
 func TestRequestsAreRetriedAfterThrottlingLostResponseAndHang(t *testing.T) {
-	for _, fault := range []objectstest.Fault{{Err: s3test.ErrThrottled}, {LoseResponse: true}, {Hold: make(chan struct{})}} {
+	for _, fault := range []objstoretest.Fault{{Err: s3test.ErrThrottled}, {LoseResponse: true}, {Hold: make(chan struct{})}} {
 		t.Run("", func(t *testing.T) {
 			t.Parallel()
 			server, requests := s3test.Start(t), atomic.Int32{}
-			server.SetFaults(func(objectstest.Request) objectstest.Fault {
+			server.SetFaults(func(objstoretest.Request) objstoretest.Fault {
 				if requests.Add(1)%2 == 1 {
 					return fault
 				}
-				return objectstest.Fault{}
+				return objstoretest.Fault{}
 			})
 			store := config.Store{Endpoint: server.Endpoint, AccessKey: "a", SecretKey: "s"}
 			bucket, err := s3.New(s3.Options{Store: store, Location: config.StoreLocation{Bucket: s3test.Bucket}})
 			must(t, err)
-			s, listed := objects.New(bucket, objects.Options{Timeout: 200 * time.Millisecond, Attempts: 9}), 0
+			s, listed := objstore.New(bucket, objstore.Options{Timeout: 200 * time.Millisecond, Attempts: 9}), 0
 			defer s.Close()
 			must(t, s.Put(t.Context(), "a.piece", hello))
 			got, err := s.Get(t.Context(), "a.piece")
-			must(t, errors.Join(err, s.List(t.Context(), "", func(objects.Object) error { listed++; return nil })))
+			must(t, errors.Join(err, s.List(t.Context(), "", func(objstore.Object) error { listed++; return nil })))
 			must(t, s.Delete(t.Context(), "a.piece"))
 			if string(got) != "hello" || listed != 1 || requests.Load() < 8 {
 				t.Errorf("%q, %d listed, %d requests", got, listed, requests.Load())
@@ -107,10 +107,10 @@ func (rec *recorder) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-func (rec *recorder) client(t *testing.T, store config.Store) *objects.Client {
+func (rec *recorder) client(t *testing.T, store config.Store) *objstore.Client {
 	bucket, err := s3.New(s3.Options{Store: store, Location: config.StoreLocation{Bucket: "acme", Path: "k"}, Transport: rec})
 	must(t, err)
-	return objects.New(bucket, objects.Options{Attempts: 1})
+	return objstore.New(bucket, objstore.Options{Attempts: 1})
 }
 
 var withKeys = config.Store{AccessKey: "SETTING", SecretKey: "s"}
@@ -142,16 +142,16 @@ func TestServerErrorsAreTranslated(t *testing.T) {
 		body, want string
 		kind       error
 	}{
-		{404, rejection("NoSuchKey", ""), "no such object", objects.ErrNotFound},
-		{404, rejection("NoSuchBucket", ""), "has no bucket acme", objects.ErrRejected},
+		{404, rejection("NoSuchKey", ""), "no such object", objstore.ErrNotFound},
+		{404, rejection("NoSuchBucket", ""), "has no bucket acme", objstore.ErrRejected},
 		{404, "default backend - 404", "not as a valid S3 response", nil},
-		{403, rejection("AccessDenied", ""), "access denied", objects.ErrDenied},
-		{403, rejection("InvalidObjectState", ""), "must be restored from it first", objects.ErrColdStorage},
-		{403, rejection("InvalidAccessKeyId", ""), "the access key or secret key is incorrect", objects.ErrRejected},
-		{403, rejection("RequestTimeTooSkewed", ""), "clock", objects.ErrRejected},
-		{400, rejection("AuthorizationHeaderMalformed", "<Region>eu-west-1</Region>"), "region=eu-west-1", objects.ErrRejected},
+		{403, rejection("AccessDenied", ""), "access denied", objstore.ErrDenied},
+		{403, rejection("InvalidObjectState", ""), "must be restored from it first", objstore.ErrColdStorage},
+		{403, rejection("InvalidAccessKeyId", ""), "the access key or secret key is incorrect", objstore.ErrRejected},
+		{403, rejection("RequestTimeTooSkewed", ""), "clock", objstore.ErrRejected},
+		{400, rejection("AuthorizationHeaderMalformed", "<Region>eu-west-1</Region>"), "region=eu-west-1", objstore.ErrRejected},
 		{503, rejection("SlowDown", ""), "SlowDown", nil},
-		{200, "the whole object", "does not support range requests", objects.ErrRejected},
+		{200, "the whole object", "does not support range requests", objstore.ErrRejected},
 	} {
 		s := (&recorder{resp: func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(c.status)
@@ -159,7 +159,7 @@ func TestServerErrorsAreTranslated(t *testing.T) {
 		}}).client(t, withKeys)
 		err := s.GetRange(t.Context(), "a.piece", 1, make([]byte, 2))
 		if err == nil || !strings.Contains(err.Error(), c.want) || c.kind != nil && !errors.Is(err, c.kind) ||
-			errors.Is(err, objects.ErrNotFound) != (c.kind == objects.ErrNotFound) {
+			errors.Is(err, objstore.ErrNotFound) != (c.kind == objstore.ErrNotFound) {
 			t.Errorf("%d %s: %v", c.status, c.body, err)
 		}
 	}
@@ -173,7 +173,7 @@ func TestHTMLListingAndRejectedDeleteAreErrors(t *testing.T) {
 		t.Error("a web page is a listing")
 	}
 	body = "<DeleteResult><Error><Key>k/a.piece</Key><Code>AccessDenied</Code></Error></DeleteResult>"
-	if err := s.Delete(t.Context(), "a.piece"); !errors.Is(err, objects.ErrDenied) {
+	if err := s.Delete(t.Context(), "a.piece"); !errors.Is(err, objstore.ErrDenied) {
 		t.Error(err)
 	}
 }
@@ -188,7 +188,7 @@ func TestPrivateCAMustBeConfigured(t *testing.T) {
 		"karst.store.access.key": "a", "karst.store.secret.key": "s",
 	}
 	err := s3test.Open(t, settings).Put(t.Context(), "a.piece", hello)
-	if !errors.Is(err, objects.ErrRejected) || !strings.Contains(err.Error(), "karst.store.ca") {
+	if !errors.Is(err, objstore.ErrRejected) || !strings.Contains(err.Error(), "karst.store.ca") {
 		t.Error(err)
 	}
 	authority := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
@@ -198,8 +198,8 @@ func TestPrivateCAMustBeConfigured(t *testing.T) {
 
 func TestKeysComeFromTheSettingOrItsFile(t *testing.T) {
 	key, where := strings.Repeat("01", 32), "file://"+t.TempDir()
-	from := func(value string) (*objects.Client, error) {
-		return open.OpenReadOnly(where, map[string]string{"karst.store.key": value}, nil)
+	from := func(value string) (*objstore.Client, error) {
+		return provider.OpenReadOnly(where, map[string]string{"karst.store.key": value}, nil)
 	}
 	must(t, s3test.Open(t, map[string]string{"karst.store": where, "karst.store.key": key}).Put(t.Context(), "a.b", hello))
 	utf16 := "\xff\xfe" + strings.Join(strings.Split(key+"\r\n", ""), "\x00") + "\x00"

@@ -145,7 +145,7 @@ func (c *cache) pin(e *entry, until time.Time) {
 	if until.IsZero() {
 		e.pinLimit = until
 	}
-	tick.Wake(c.freed)
+	timeutil.Wake(c.freed)
 }
 
 func (c *cache) touch(e *entry) {
@@ -165,7 +165,7 @@ func (c *cache) remove(e *entry) bool {
 		c.loaded.Remove(e.lruElement)
 	}
 	c.resize(e, 0)
-	tick.Wake(c.freed)
+	timeutil.Wake(c.freed)
 	e.finish()
 	return true
 }

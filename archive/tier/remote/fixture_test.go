@@ -22,8 +22,8 @@ import (
 type fixture struct {
 	*Reader
 	t      testing.TB
-	store  objects.Store
-	faults *objectstest.Memory // nil if the test uses another kind of store
+	store  objstore.Store
+	faults *objstoretest.Memory // nil if the test uses another kind of store
 	budget *memory.Budget
 
 	guard    sync.Mutex
@@ -32,13 +32,13 @@ type fixture struct {
 }
 
 func newFixture(t testing.TB, cacheBytes int64) *fixture {
-	m := objectstest.NewMemory()
+	m := objstoretest.NewMemory()
 	r := newFixtureWithStore(t, m, cacheBytes)
 	r.faults = m
 	return r
 }
 
-func newFixtureWithStore(t testing.TB, store objects.Store, cacheBytes int64) *fixture {
+func newFixtureWithStore(t testing.TB, store objstore.Store, cacheBytes int64) *fixture {
 	r := &fixture{
 		t: t, store: store, budget: memory.New(memory.Options{Cache: cacheBytes}),
 		pointers: map[metadata.PartitionID]metadata.ArchivePointer{},
@@ -107,7 +107,7 @@ func (p *part) put(batches []batch.Batch, aborted ...files.AbortedTxn) {
 		object = append(object, b...)
 	}
 	obj, index := w.Finish(p.id, p.name(), aborted)
-	p.must(p.store.Put(context.Background(), p.key(obj), objects.Bytes(append(object, index...))))
+	p.must(p.store.Put(context.Background(), p.key(obj), objstore.Bytes(append(object, index...))))
 	p.catalog.DataObjects = append(p.catalog.DataObjects, obj)
 }
 
@@ -132,7 +132,7 @@ func (p *part) commit(stable int64) {
 	name := p.name()
 	object, pointer, err := p.catalog.Encode(p.id, name)
 	p.must(err)
-	p.must(p.store.Put(context.Background(), archive.CatalogKey(p.id, name), objects.Bytes(object)))
+	p.must(p.store.Put(context.Background(), archive.CatalogKey(p.id, name), objstore.Bytes(object)))
 	p.guard.Lock()
 	defer p.guard.Unlock()
 	p.pointers[p.id] = pointer

@@ -63,7 +63,7 @@ func (r *Reader) catalog(ctx context.Context, id replica.RemoteLog, localStart i
 // catalog under its name. It reports whether the caller should try again at once, which is if the
 // catalog was an old one.
 func (r *Reader) dropStaleCatalog(id replica.RemoteLog, old bool, err error) bool {
-	if !stored.IsMissingOrCorrupt(err) {
+	if !storereader.IsMissingOrCorrupt(err) {
 		return false
 	}
 	r.mu.Lock()

@@ -81,9 +81,9 @@ func (r *Reader) failLocked(s *span, err error, delay time.Duration) {
 	if r.o.Failures != nil {
 		// A successful read of other offsets does not show that these offsets are readable again. So no
 		// success clears the reported failure; it only expires.
-		r.o.Failures.Report(failing.Task{
-			Kind: failing.ArchiveReads, Topic: r.o.Topic(s.id.Topic), Partition: s.id.Partition,
-			Grace: failing.FailoverGrace, Expiry: failing.RetryExpiry,
+		r.o.Failures.Report(taskhealth.Task{
+			Kind: taskhealth.ArchiveReads, Topic: r.o.Topic(s.id.Topic), Partition: s.id.Partition,
+			Grace: taskhealth.FailoverGrace, Expiry: taskhealth.RetryExpiry,
 		}, fmt.Errorf("offset %d: %w", s.from, err))
 	}
 	if time.Since(r.warned) >= warnInterval {
@@ -92,7 +92,7 @@ func (r *Reader) failLocked(s *span, err error, delay time.Duration) {
 			"topic_id", s.id.Topic.String(), "partition", s.id.Partition, "offset", s.from, "err", err)
 	}
 	r.spanCache.resize(&s.entry, 0)
-	tick.Wake(r.spanCache.freed)
+	timeutil.Wake(r.spanCache.freed)
 	time.AfterFunc(delay, func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -131,7 +131,7 @@ func (r *Reader) loadFrom(ctx context.Context, c *archive.Catalog, s *span, from
 		}
 		got.aborted = appendOverlappingTxns(got.aborted, index.Aborted, start, end)
 	}
-	_, size := stored.LeadingBlocks(blocks, math.MaxInt64)
+	_, size := storereader.LeadingBlocks(blocks, math.MaxInt64)
 	if err := r.reserveMemory(ctx, s, size+txnBytes*int64(cap(got.aborted))); err != nil {
 		return got, err
 	}
@@ -165,7 +165,7 @@ func (r *Reader) chooseBlocks(ctx context.Context, s *span, obj archive.DataObje
 		if err != nil {
 			return nil, false, err
 		}
-		blocks, _ = stored.LeadingBlocks(index.Blocks[index.Find(from):], limit)
+		blocks, _ = storereader.LeadingBlocks(index.Blocks[index.Find(from):], limit)
 	}
 	if blocks = r.setRange(s, blocks); blocks == nil {
 		return nil, false, errSuperseded

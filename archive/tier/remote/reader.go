@@ -49,13 +49,13 @@ const (
 
 // Options configures a Reader.
 type Options struct {
-	Store objects.Store
+	Store objstore.Store
 	// Pointer returns a partition's archive pointer from the metadata. The result must be at least
 	// as new as the pointer that the partition's log has applied.
 	Pointer  func(metadata.PartitionID) metadata.ArchivePointer
 	Memory   *memory.Budget // the broker's memory budget, whose StoreCache must be set
 	Logger   *slog.Logger
-	Failures *failing.Tracker
+	Failures *taskhealth.Tracker
 	// Topic returns a topic's name, for reports of failures. It must not block. It may be nil if
 	// Failures is nil.
 	Topic func(uuid.UUID) string
@@ -68,7 +68,7 @@ type Options struct {
 type Reader struct {
 	o               Options
 	metrics         *metrics
-	rate            pace.Limiter
+	rate            ratelimit.Limiter
 	tasks           *tasks.Group
 	loads, searches *workers
 
@@ -115,7 +115,7 @@ func (r *Reader) SetRate(bytesPerSecond int64) { r.rate.SetRate(float64(bytesPer
 func (r *Reader) Read(id replica.RemoteLog, q replica.RemoteRead) (replica.RemoteResult, error) {
 	s, pending, err := r.findOrLoadSpan(id, q)
 	if s == nil {
-		return replica.RemoteResult{Pending: pending, Lost: err != nil && stored.IsMissingOrCorrupt(err)}, err
+		return replica.RemoteResult{Pending: pending, Lost: err != nil && storereader.IsMissingOrCorrupt(err)}, err
 	}
 	lowMemory := r.o.Memory.Clients.Responses.Full() && (q.WholeFirst || q.MaxBytes > smallBytes)
 	if lowMemory {
@@ -186,7 +186,7 @@ func (r *Reader) findOrLoadSpan(id replica.RemoteLog, q replica.RemoteRead) (*sp
 // serve returns the whole batches of a loaded span that a read asks for. last reports that the span
 // has no batches after them.
 func (s *span) serve(o commitlog.ReadOptions) (res replica.RemoteResult, last bool, err error) {
-	all, err := stored.BatchesFrom(*s.batches, o.From)
+	all, err := storereader.BatchesFrom(*s.batches, o.From)
 	if err != nil || len(all) == 0 {
 		return replica.RemoteResult{End: s.end}, true, err
 	}
@@ -220,8 +220,8 @@ func (r *Reader) retryDelayLocked() context.Context {
 	return r.retryWait
 }
 
-func (r *Reader) partition(id metadata.PartitionID) stored.Partition {
-	return stored.Partition{Store: r.o.Store, ID: id}
+func (r *Reader) partition(id metadata.PartitionID) storereader.Partition {
+	return storereader.Partition{Store: r.o.Store, ID: id}
 }
 
 // reportIfLost reports the object that a read has failed on, if err says that it is lost, and returns
@@ -231,7 +231,7 @@ func (r *Reader) reportIfLost(kind archive.Kind, id metadata.PartitionID, name m
 	if corruption, ok := errors.AsType[*archive.CorruptionError](err); ok {
 		k, _ = archive.ParseKey(corruption.Key)
 	}
-	if r.o.OnLostObject != nil && (stored.IsMissingOrCorrupt(err) || errors.Is(err, objects.ErrWrongKey)) {
+	if r.o.OnLostObject != nil && (storereader.IsMissingOrCorrupt(err) || errors.Is(err, objstore.ErrWrongKey)) {
 		r.o.OnLostObject(k)
 	}
 	return err
@@ -248,7 +248,7 @@ func (r *Reader) State(ctx context.Context, id metadata.PartitionID, at metadata
 
 // HasNewerCatalog implements replica.Remote.
 func (r *Reader) HasNewerCatalog(ctx context.Context, id metadata.PartitionID, than metadata.ArchivePointer) (found bool, err error) {
-	err = r.o.Store.List(ctx, archive.PartitionPrefix(id), func(o objects.Object) error {
+	err = r.o.Store.List(ctx, archive.PartitionPrefix(id), func(o objstore.Object) error {
 		k, ok := archive.ParseKey(o.Name)
 		found = found || ok && k.Kind == archive.KindCatalog && k.Name.Compare(than.Committed) >= 0
 		return nil

@@ -53,8 +53,8 @@ func TestReadersGetEveryBatchOnceWithAnyCacheSize(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					random := rand.New(rand.NewPCG(seed, 1))
 					p := scattered(newFixture(t, cacheBytes), random)
-					p.faults.SetFaults(func(r objectstest.Request) objectstest.Fault {
-						return objectstest.Fault{Delay: time.Duration(r.Name[len(r.Name)-7]%8) * 10 * time.Millisecond}
+					p.faults.SetFaults(func(r objstoretest.Request) objstoretest.Fault {
+						return objstoretest.Fault{Delay: time.Duration(r.Name[len(r.Name)-7]%8) * 10 * time.Millisecond}
 					})
 					var readers sync.WaitGroup
 					for range 8 {
@@ -124,7 +124,7 @@ func TestManyReadersDoNotThrashTheCache(t *testing.T) {
 		for i := range int32(500) {
 			parts = append(parts, r.part(i, 64<<10).fill(2, 2, 16<<10))
 		}
-		r.faults.SetFault(objectstest.Fault{Delay: 30 * time.Millisecond})
+		r.faults.SetFault(objstoretest.Fault{Delay: 30 * time.Millisecond})
 		var readers sync.WaitGroup
 		for _, p := range parts {
 			readers.Go(func() {
@@ -137,7 +137,7 @@ func TestManyReadersDoNotThrashTheCache(t *testing.T) {
 			})
 		}
 		readers.Wait()
-		if got, need := r.faults.Bytes(objects.Get), 500*parts[0].bytes(); got > need*11/10 {
+		if got, need := r.faults.Bytes(objstore.Get), 500*parts[0].bytes(); got > need*11/10 {
 			t.Errorf("loaded %d bytes for %d", got, need)
 		}
 	})
@@ -160,7 +160,7 @@ func TestDepartedReadersPinTheCacheForAtMostTenSeconds(t *testing.T) {
 func TestAReaderThatNeverWaitsMakesProgressWhileThePointerChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFixture(t, 1).part(0, 256).fill(3, 2, 200)
-		p.faults.SetFault(objectstest.Fault{Delay: 2 * time.Second}, objects.Get)
+		p.faults.SetFault(objstoretest.Fault{Delay: 2 * time.Second}, objstore.Get)
 		for from, polls := int64(0), 0; from < 6; polls++ {
 			res, err := p.Read(p.log(), p.request(from, 1<<20))
 			from = max(from, res.End)
@@ -178,7 +178,7 @@ func TestReadAheadHidesTheStoresLatency(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := newFixture(t, 128<<20).part(0, 0).fill(c.dataObjects, c.batches, 63<<10)
-				p.faults.SetFault(objectstest.Fault{Delay: 30 * time.Millisecond})
+				p.faults.SetFault(objstoretest.Fault{Delay: 30 * time.Millisecond})
 				q := p.request(0, 1<<20)
 				q.LocalStart = 200
 				for q.From < 200 { // read-ahead has reached its full window by then
@@ -186,13 +186,13 @@ func TestReadAheadHidesTheStoresLatency(t *testing.T) {
 					p.must(err)
 					q.From = res.End
 				}
-				if ahead := p.faults.Bytes(objects.Get) - q.From*int64(len(p.batches[0])); ahead > rangeBytes {
+				if ahead := p.faults.Bytes(objstore.Get) - q.From*int64(len(p.batches[0])); ahead > rangeBytes {
 					t.Errorf("loaded %d bytes that the log has", ahead)
 				}
 				res, err := p.await(p.request(q.From, rangeBytes))
 				p.must(err)
 				time.Sleep(time.Second)
-				if ahead := p.faults.Bytes(objects.Get) - res.End*int64(len(p.batches[0])); ahead > aheadBytes {
+				if ahead := p.faults.Bytes(objstore.Get) - res.End*int64(len(p.batches[0])); ahead > aheadBytes {
 					t.Errorf("loaded %d bytes ahead", ahead)
 				}
 				time.Sleep(2 * idleTime)
@@ -240,7 +240,7 @@ func TestAnAbortFarAheadIsFoundWithFewRequests(t *testing.T) {
 		if err != nil || !slices.Equal(res.Aborted, want) || res.AbortedBelow != math.MaxInt64 {
 			t.Errorf("aborted %v through %d: %v", res.Aborted, res.AbortedBelow, err)
 		}
-		if n := p.faults.Requests(objects.Get); n != 4 { // the catalog, two indexes, the records
+		if n := p.faults.Requests(objstore.Get); n != 4 { // the catalog, two indexes, the records
 			t.Errorf("%d requests", n)
 		}
 	})
@@ -306,7 +306,7 @@ func TestFailedReadReturnsAnErrorOncePerSecondAndSkipsNothing(t *testing.T) {
 		harm     func(*part)
 		wantText string
 	}{
-		"an outage":         {func(p *part) { p.faults.SetFault(objectstest.Fault{Err: objectstest.ErrUnavailable}) }, "away"},
+		"an outage":         {func(p *part) { p.faults.SetFault(objstoretest.Fault{Err: objstoretest.ErrUnavailable}) }, "away"},
 		"a missing piece":   {func(p *part) { p.faults.SetRaw(obj(p), nil) }, ".piece: no such object"},
 		"a missing catalog": {func(p *part) { p.faults.SetRaw(catalog(p), nil) }, ".catalog: no such object"},
 		"a changed offset":  {flip(obj, 7), ".piece cannot be used"},
@@ -349,7 +349,7 @@ func TestEachWaitingReaderGetsLostObjectError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFixture(t, 1<<20).part(0, 0).fill(3, 2, 10)
 		q := p.request(2, 1<<20)
-		p.faults.SetFault(objectstest.Fault{Err: objectstest.ErrUnavailable})
+		p.faults.SetFault(objstoretest.Fault{Err: objstoretest.ErrUnavailable})
 		if res, err := p.await(q); err == nil || res.Lost {
 			t.Errorf("an outage gives %+v, %v", res, err)
 		}
@@ -373,7 +373,7 @@ func TestFailedReadLogsTopicIDAsText(t *testing.T) {
 		p := newFixture(t, 1<<20).part(0, 0).fill(3, 2, 10)
 		var log strings.Builder
 		p.o.Logger = slog.New(slog.NewJSONHandler(&log, nil))
-		p.faults.SetFault(objectstest.Fault{Err: objectstest.ErrUnavailable})
+		p.faults.SetFault(objstoretest.Fault{Err: objstoretest.ErrUnavailable})
 		_, err := p.await(p.request(2, 1<<20))
 		synctest.Wait()
 		if want := `"topic_id":"` + p.id.Topic.String(); err == nil || !strings.Contains(log.String(), want) {
@@ -415,12 +415,12 @@ func TestTimestampSearchesMatchTheRecords(t *testing.T) {
 func TestOnlySearchesThatNeedTheStoreFailDuringAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFixture(t, 1<<20).part(0, 0).fill(2, 5, 10)
-		p.faults.SetFault(objectstest.Fault{Err: objectstest.ErrUnavailable})
+		p.faults.SetFault(objstoretest.Fault{Err: objstoretest.ErrUnavailable})
 		q := replica.RemoteRange{RemoteLog: p.log(), LocalStart: 10, Before: 20}
 		if _, found, err := p.OffsetForTime(t.Context(), q, 10); found || err != nil {
 			t.Errorf("a time after the archive: %v, %v", found, err)
 		}
-		if _, _, err := p.OffsetForTime(t.Context(), q, 9); !errors.Is(err, objectstest.ErrUnavailable) {
+		if _, _, err := p.OffsetForTime(t.Context(), q, 9); !errors.Is(err, objstoretest.ErrUnavailable) {
 			t.Errorf("a time in the archive: %v", err)
 		}
 		q.LocalStart = 11
@@ -432,7 +432,7 @@ func TestOnlySearchesThatNeedTheStoreFailDuringAnOutage(t *testing.T) {
 
 // BenchmarkOneReader reads 128 MiB from a directory, as a consumer with default settings does.
 func BenchmarkOneReader(b *testing.B) {
-	store := objects.New(objects.NewDir(b.TempDir()), objects.Options{})
+	store := objstore.New(objstore.NewDir(b.TempDir()), objstore.Options{})
 	p := newFixtureWithStore(b, store, 32<<20).part(0, 0).fill(2, 4096, 16<<10)
 	b.SetBytes(p.bytes())
 	p.batches = nil

@@ -136,7 +136,7 @@ func (r *Reader) walkBlock(ctx context.Context, q replica.RemoteRange, block arc
 		r.mu.Lock()
 		r.spanCache.pin(&s.entry, time.Time{})
 		r.mu.Unlock()
-		rest, err := stored.BatchesFrom(*s.batches, read.From)
+		rest, err := storereader.BatchesFrom(*s.batches, read.From)
 		for read.From = s.end; err == nil && len(rest) > 0; {
 			var b batch.Batch
 			if b, rest, err = batch.Next(rest); err == nil {

@@ -21,7 +21,7 @@ func (p *part) uploadForBackup(end int64) error {
 func TestNoUploadPassesBackupEndOffset(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(2, backedUp)
-		r.store.SetFault(objectstest.Fault{Delay: time.Second}, objects.Put)
+		r.store.SetFault(objstoretest.Fault{Delay: time.Second}, objstore.Put)
 		p := r.part(0)
 		p.write(16*maxDataObjects*2 + 7)
 		pass(0) // an upload is under way
@@ -45,7 +45,7 @@ func TestNoUploadPassesBackupEndOffset(t *testing.T) {
 		if r.UploadTo(t.Context(), []archive.UploadTarget{stale})[0] == nil {
 			t.Error("a cut of an earlier leader is reported as reached")
 		}
-		r.store.SetFault(objectstest.Fault{Err: objects.ErrDenied}, objects.Put)
+		r.store.SetFault(objstoretest.Fault{Err: objstore.ErrDenied}, objstore.Put)
 		if err := p.uploadForBackup(backupEnd + 1); err == nil {
 			t.Error("a cut is reported as reached although nothing can be written")
 		}
@@ -100,7 +100,7 @@ func TestEveryBackupOfCompactedLogHasLatestValues(t *testing.T) {
 			pass(15 * time.Second)
 		}
 		r.alter(backedUp)
-		r.store.SetFault(objectstest.Fault{Delay: 10 * time.Second}, objects.Put) // compaction has time to interfere
+		r.store.SetFault(objstoretest.Fault{Delay: 10 * time.Second}, objstore.Put) // compaction has time to interfere
 		shrunk := false
 		for round := range 12 {
 			before := p.pointer().Bytes
@@ -127,7 +127,7 @@ func TestEveryBackupOfCompactedLogHasLatestValues(t *testing.T) {
 func TestCompactionWaitsForFullLogUpload(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, append(eager(), backedUp)...)
-		r.store.SetFault(objectstest.Fault{Delay: 15 * time.Second}, objects.Put)
+		r.store.SetFault(objstoretest.Fault{Delay: 15 * time.Second}, objstore.Put)
 		p := r.part(0)
 		for i := range 16 * 6 {
 			p.append(batch.BuilderOptions{}, fmt.Sprint(i), make([]byte, 960))
@@ -149,9 +149,9 @@ func TestCompactionWaitsForFullLogUpload(t *testing.T) {
 func TestFailedFullLogUploadCommitsAndLeaksNothing(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, compacted, backedUp)
-		r.store.SetFaults(func(q objectstest.Request) (f objectstest.Fault) {
-			if q.Op == objects.Put && r.store.Requests(objects.Put) == 2 {
-				f.Err = objectstest.ErrUnavailable
+		r.store.SetFaults(func(q objstoretest.Request) (f objstoretest.Fault) {
+			if q.Op == objstore.Put && r.store.Requests(objstore.Put) == 2 {
+				f.Err = objstoretest.ErrUnavailable
 			}
 			return f
 		})
@@ -187,7 +187,7 @@ func TestFullDiskUnblocksCompactionDespiteFailingBackup(t *testing.T) {
 		p, table, random := r.part(0), map[string]string{}, rand.New(rand.NewPCG(3, 4))
 		p.update(table, random, 30)
 		pass(0)
-		r.store.SetFault(objectstest.Fault{Err: objectstest.ErrUnavailable})
+		r.store.SetFault(objstoretest.Fault{Err: objstoretest.ErrUnavailable})
 		for range 10 {
 			p.update(table, random, 100)
 			pass(15 * time.Second)
@@ -229,7 +229,7 @@ func TestFormerlyCompactedLogIsTieredWithItsGaps(t *testing.T) {
 func TestFullDiskIsFreedByUploads(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, tiered, keepsNone, "file.delete.delay.ms=0")
-		r.store.SetFault(objectstest.Fault{Err: objectstest.ErrUnavailable})
+		r.store.SetFault(objstoretest.Fault{Err: objstoretest.ErrUnavailable})
 		p := r.part(0)
 		p.write(500)
 		r.fillDisk(p.log().Size())

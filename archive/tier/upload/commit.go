@@ -80,7 +80,7 @@ func (c *committer) run(ctx context.Context) {
 }
 
 func (c *committer) waitInterval(ctx context.Context) bool {
-	return tick.Sleep(ctx.Done(), min(commitInterval, c.o.Config.TaskInterval))
+	return timeutil.Sleep(ctx.Done(), min(commitInterval, c.o.Config.TaskInterval))
 }
 
 // checkOwner checks that the cluster still owns the object store. If it does not, the commits with

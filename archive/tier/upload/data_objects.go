@@ -145,7 +145,7 @@ func (j *job) putDataObject(ctx context.Context, d *pendingDataObject) error {
 	if err := j.u.rate.Wait(ctx, d.ObjectBytes()); err != nil {
 		return err
 	}
-	body := objects.Body{Size: d.ObjectBytes(), Open: func() io.Reader {
+	body := objstore.Body{Size: d.ObjectBytes(), Open: func() io.Reader {
 		batches := &checkedReader{r: io.NewSectionReader(&d.batches, 0, d.Bytes), want: d.sum}
 		return io.MultiReader(batches, bytes.NewReader(d.index))
 	}}

@@ -48,7 +48,7 @@ func TestErasedRecordLeavesTheArchiveByItsDeadline(t *testing.T) {
 				setRetention = func() { r.SetBackupRetention(24 * deadline) }
 			}
 			setRetention()
-			if s := r.Status(private.ArchiveRequest{}).Topics[0]; s.EraseMs != deadline.Milliseconds() {
+			if s := r.Status(kctlmsg.ArchiveRequest{}).Topics[0]; s.EraseMs != deadline.Milliseconds() {
 				t.Errorf("%s: the status is %+v", limit, s)
 			}
 			for _, secret := range []string{"FIRST", "SECOND"} {
@@ -64,9 +64,9 @@ func TestErasedRecordLeavesTheArchiveByItsDeadline(t *testing.T) {
 				}
 			}
 			pass(2 * deadline) // the tombstone goes too
-			puts := r.store.Requests(objects.Put)
+			puts := r.store.Requests(objstore.Put)
 			pass(2 * deadline)
-			if more := r.store.Requests(objects.Put) - puts; more > 0 {
+			if more := r.store.Requests(objstore.Put) - puts; more > 0 {
 				t.Errorf("%s: %d PUTs although nothing was removed", limit, more)
 			}
 		})

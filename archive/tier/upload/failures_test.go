@@ -19,7 +19,7 @@ func TestLogThatIsEmptiedDuringAnUpload(t *testing.T) {
 		r.create(1, backedUp)
 		p := r.part(0)
 		p.write(40) // one piece is due, and more may follow if they are full
-		r.store.SetFault(objectstest.Fault{Delay: 3 * interval}, objects.Put)
+		r.store.SetFault(objstoretest.Fault{Delay: 3 * interval}, objstore.Put)
 		pass(0)
 		_, err := p.DeleteRecords(-1)
 		r.must(err)
@@ -37,14 +37,14 @@ func TestLogThatIsEmptiedDuringAnUpload(t *testing.T) {
 // A broker that cannot decrypt the newest catalog neither uploads nor deletes.
 func TestBrokerWithAnotherKeyIsHalted(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
-		withKeys := func(digits ...string) *objects.Client {
-			var keys objects.Keys
+		withKeys := func(digits ...string) *objstore.Client {
+			var keys objstore.Keys
 			for _, digit := range digits {
-				key, err := objects.ParseKeys(strings.Repeat(digit, 64))
+				key, err := objstore.ParseKeys(strings.Repeat(digit, 64))
 				r.must(err)
 				keys = append(keys, key...)
 			}
-			return objects.New(r.store.Backend(), objects.Options{Keys: keys})
+			return objstore.New(r.store.Backend(), objstore.Options{Keys: keys})
 		}
 		r.create(1, tiered)
 		p := r.part(0)
@@ -53,9 +53,9 @@ func TestBrokerWithAnotherKeyIsHalted(t *testing.T) {
 		key := archive.CatalogKey(p.id, p.pointer().Catalog)
 		catalog := r.store.Raw(key)
 		r.store.SetRaw(key, nil)
-		r.must(withKeys("1").Put(t.Context(), key, objects.Bytes(catalog)))
-		for store, want := range map[*objects.Client]error{
-			withKeys("2"): objects.ErrWrongKey, withKeys(): objects.ErrNoKey, withKeys("2", "1"): nil,
+		r.must(withKeys("1").Put(t.Context(), key, objstore.Bytes(catalog)))
+		for store, want := range map[*objstore.Client]error{
+			withKeys("2"): objstore.ErrWrongKey, withKeys(): objstore.ErrNoKey, withKeys("2", "1"): nil,
 		} {
 			owner := &OwnerChecker{Store: store, Image: r.image, Logger: r.o.Logger}
 			if err := owner.await(t.Context()); !errors.Is(err, want) || !errors.Is(owner.Halted(), want) {

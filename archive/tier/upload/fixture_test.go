@@ -54,7 +54,7 @@ type fixture struct {
 	disk   *vfs.Mem
 	dirs   *storage.Dirs
 	set    *replica.Set
-	store  *objectstest.Memory
+	store  *objstoretest.Memory
 	starts byte
 	stop   func()
 
@@ -71,7 +71,7 @@ type fixture struct {
 
 func withFixture(t *testing.T, test func(*testing.T, *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		r := &fixture{t: t, im: metadata.Empty(), disk: vfs.NewMem(1), store: objectstest.NewMemory()}
+		r := &fixture{t: t, im: metadata.Empty(), disk: vfs.NewMem(1), store: objstoretest.NewMemory()}
 		r.start()
 		t.Cleanup(func() { r.stop() })
 		test(t, r)
@@ -80,7 +80,7 @@ func withFixture(t *testing.T, test func(*testing.T, *fixture)) {
 
 func (r *fixture) start() {
 	quiet := slog.New(slog.DiscardHandler)
-	r.dirs = logkit.OpenDirs(r.t, storage.DirsOptions{
+	r.dirs = replicatest.OpenDirs(r.t, storage.DirsOptions{
 		FS: r.disk, RetentionInterval: interval, Cleaner: storage.CleanerOptions{Threads: 1, DedupeBytes: 1 << 16},
 	})
 	owner := &OwnerChecker{Store: r.store, Image: r.image, Interval: interval, Logger: quiet}
@@ -243,8 +243,8 @@ func (p *part) pointer() metadata.ArchivePointer {
 	return metadata.ArchivesOf(p.image()).Pointer(topicID, p.id.Partition)
 }
 
-func (p *part) stored() stored.Partition {
-	return stored.Partition{Store: p.store.Client, ID: p.id}
+func (p *part) stored() storereader.Partition {
+	return storereader.Partition{Store: p.store.Client, ID: p.id}
 }
 
 func (p *part) catalog() *archive.Catalog {
@@ -306,8 +306,8 @@ func (p *part) uncollectable() (names []string) {
 	return names
 }
 
-func (p *part) state() private.ArchivedPartition {
-	return p.Status(private.ArchiveRequest{Topic: "t"}).Topics[0].Partitions[p.id.Partition]
+func (p *part) state() kctlmsg.ArchivedPartition {
+	return p.Status(kctlmsg.ArchiveRequest{Topic: "t"}).Topics[0].Partitions[p.id.Partition]
 }
 
 // pass lets at least d of the bubble's time pass, and returns between two scans of the uploader.

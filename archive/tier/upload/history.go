@@ -122,8 +122,8 @@ func (j *job) loadResetTime(ctx context.Context) error {
 	if !j.ArchiveHasRemoved || j.CatalogOutdated || j.SinceReset != math.MaxInt64 {
 		return nil
 	}
-	c, err := stored.Partition{Store: j.u.o.Store, ID: j.id}.Catalog(ctx, j.Pointer.Catalog)
-	if stored.IsMissingOrCorrupt(err) || err == nil && len(c.DataObjects) == 0 {
+	c, err := storereader.Partition{Store: j.u.o.Store, ID: j.id}.Catalog(ctx, j.Pointer.Catalog)
+	if storereader.IsMissingOrCorrupt(err) || err == nil && len(c.DataObjects) == 0 {
 		return nil
 	} else if err != nil {
 		return err

@@ -114,11 +114,11 @@ func (j *job) prepare(ctx context.Context) (*metadata.ArchivePointer, error) {
 		return nil, err
 	}
 	previous, err := j.readCatalog(ctx)
-	if stored.IsMissingOrCorrupt(err) && !j.Tiered && j.Start >= j.LocalStart {
+	if storereader.IsMissingOrCorrupt(err) && !j.Tiered && j.Start >= j.LocalStart {
 		// The catalog is lost, but the local log still has all records. Clear the pointer, so that
 		// the next job uploads them again.
 		return &metadata.ArchivePointer{}, err
-	} else if stored.IsMissingOrCorrupt(err) {
+	} else if storereader.IsMissingOrCorrupt(err) {
 		j.u.o.OnLostObject(archive.Key{Kind: archive.KindCatalog, Partition: j.id, Name: j.Pointer.Catalog})
 	}
 	if err == nil {
@@ -189,7 +189,7 @@ func (j *job) readCatalog(ctx context.Context) (*archive.Catalog, error) {
 	if !j.Pointer.Exists() || j.plan.Reset {
 		return &archive.Catalog{}, nil
 	}
-	return stored.Partition{Store: j.u.o.Store, ID: j.id}.Catalog(ctx, j.Pointer.Catalog)
+	return storereader.Partition{Store: j.u.o.Store, ID: j.id}.Catalog(ctx, j.Pointer.Catalog)
 }
 
 // applyRetention raises the log start offset as far as retention asks, and then plans the job
@@ -218,7 +218,7 @@ func (j *job) pauseCompaction(ctx context.Context) error {
 			}
 			return errSuperseded
 		}
-		if !tick.Sleep(ctx.Done(), tick.BaseInterval) {
+		if !timeutil.Sleep(ctx.Done(), timeutil.BaseInterval) {
 			return ctx.Err()
 		}
 	}
@@ -258,7 +258,7 @@ func (j *job) writeObjects(ctx context.Context, previous *archive.Catalog) (*met
 	name := j.newName()
 	object, pointer, err := next.Encode(j.id, name)
 	if err == nil {
-		err = j.u.o.Store.Put(ctx, archive.CatalogKey(j.id, name), objects.Bytes(object))
+		err = j.u.o.Store.Put(ctx, archive.CatalogKey(j.id, name), objstore.Bytes(object))
 	}
 	if err != nil {
 		return nil, err

@@ -35,7 +35,7 @@ var (
 // second case, so every broker makes its own. The broker must also be able to decrypt what the
 // cluster has written.
 type OwnerChecker struct {
-	Store    objects.Store
+	Store    objstore.Store
 	Image    func() *metadata.Image
 	Interval time.Duration // remote.log.manager.task.interval.ms
 	Logger   *slog.Logger
@@ -44,7 +44,7 @@ type OwnerChecker struct {
 	OnOwnerMismatch func()
 
 	last atomic.Pointer[ownerCheck]
-	key  stored.KeyCheck
+	key  storereader.KeyCheck
 }
 
 type ownerCheck struct {
@@ -71,8 +71,8 @@ func errIfUnclaimed(im *metadata.Image) error {
 	case metadata.OwnershipHeld:
 		return nil
 	case metadata.OwnershipReleased:
-		if stored.TakeOverCancelled(im) {
-			return stored.ErrTakeOverCancelled
+		if storereader.TakeOverCancelled(im) {
+			return storereader.ErrTakeOverCancelled
 		}
 		return errReleased
 	}
@@ -86,11 +86,11 @@ func (o *OwnerChecker) Run(ctx context.Context) error {
 		interval := o.Interval
 		switch {
 		case errIfUnclaimed(o.Image()) != nil: // polling the metadata costs no request to the store
-			interval = min(interval, tick.BaseInterval)
+			interval = min(interval, timeutil.BaseInterval)
 		case o.Halted() != nil || time.Since(o.last.Load().at) >= recheckAfter*o.Interval:
 			_ = o.check(ctx) // check saves its result for Halted
 		}
-		tick.Sleep(ctx.Done(), tick.UntilTick(time.Now(), interval))
+		timeutil.Sleep(ctx.Done(), timeutil.UntilTick(time.Now(), interval))
 	}
 	return nil
 }
@@ -111,13 +111,13 @@ func (o *OwnerChecker) check(ctx context.Context) error {
 		return err
 	}
 	v := &ownerCheck{want: archive.OwnerOf(im), at: time.Now()}
-	if v.err = stored.CheckOwner(ctx, o.Store, im); v.err == nil {
+	if v.err = storereader.CheckOwner(ctx, o.Store, im); v.err == nil {
 		v.err = o.key.Check(ctx, o.Store, im)
 	}
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	if o.OnOwnerMismatch != nil && (stored.IsMissingOrCorrupt(v.err) || errors.As(v.err, new(*archive.RejectedError))) {
+	if o.OnOwnerMismatch != nil && (storereader.IsMissingOrCorrupt(v.err) || errors.As(v.err, new(*archive.RejectedError))) {
 		o.OnOwnerMismatch()
 	}
 	before := o.last.Swap(v)

@@ -29,7 +29,7 @@ func (u *Uploader) Repair(ctx context.Context, m archive.RepairRequest) (repaire
 	if err != nil {
 		return nil, err
 	}
-	c, err := stored.Partition{Store: u.o.Store, ID: id}.Catalog(ctx, m.Catalog.Name)
+	c, err := storereader.Partition{Store: u.o.Store, ID: id}.Catalog(ctx, m.Catalog.Name)
 	if err != nil {
 		return nil, err
 	}

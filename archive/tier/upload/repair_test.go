@@ -109,9 +109,9 @@ func TestPlaceholderIsReplacedWhereLocalLogHasRecords(t *testing.T) {
 			t.Fatalf("the pieces are %+v", c.DataObjects)
 		}
 		got, err := p.stored().ReadAll(t.Context(), c.DataObjects[1])
-		puts := r.store.Requests(objects.Put)
+		puts := r.store.Requests(objstore.Put)
 		p.repair(p.lose(c.DataObjects[0]), true)
-		if err != nil || !bytes.Equal(got, p.written) || r.store.Requests(objects.Put) != puts {
+		if err != nil || !bytes.Equal(got, p.written) || r.store.Requests(objstore.Put) != puts {
 			t.Errorf("the new piece has other records, or a hopeless mending cost PUTs: %v", err)
 		}
 	})

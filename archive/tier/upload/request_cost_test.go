@@ -35,7 +35,7 @@ func TestSmallUploadsRespectMinInterval(t *testing.T) {
 					time.Sleep(2 * time.Second)
 				}
 				// An upload has at most four small pieces and a catalog.
-				if puts := r.store.Requests(objects.Put); puts > (rounds+1)*5 {
+				if puts := r.store.Requests(objstore.Put); puts > (rounds+1)*5 {
 					t.Errorf("%d PUTs in %d pauses", puts, rounds)
 				}
 				pass(3 * pause)
@@ -79,7 +79,7 @@ func TestBackupUploadFinishesWhileLogStartKeepsRising(t *testing.T) {
 			return propose()
 		})
 		r.must(r.UploadTo(t.Context(), []archive.UploadTarget{{PartitionID: p.id, Epoch: p.epoch(), End: 10}})[0])
-		if puts := r.store.Requests(objects.Put); puts != 2 {
+		if puts := r.store.Requests(objstore.Put); puts != 2 {
 			t.Errorf("the cut took %d PUTs", puts)
 		}
 	})

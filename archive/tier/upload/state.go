@@ -65,7 +65,7 @@ func (t *partitionState) recordScan(now time.Time, due bool, err error) {
 func (t *partitionState) recordJobEnd(now time.Time, j *job, err error, interval time.Duration) {
 	switch {
 	case err != nil:
-		backoff := tick.Backoff{First: interval, Max: 16 * interval, Jitter: true}.Delay(t.failures)
+		backoff := timeutil.Backoff{First: interval, Max: 16 * interval, Jitter: true}.Delay(t.failures)
 		t.err, t.failingSince = err, cmp.Or(t.failingSince, now)
 		t.failures, t.retryAt = t.failures+1, now.Add(backoff)
 	case j.complete:

@@ -14,14 +14,14 @@ import (
 
 // Status reports the uploads of this broker, in the fields Halted and Topics. It touches neither a
 // disk nor the object store.
-func (u *Uploader) Status(q private.ArchiveRequest) (a private.ArchiveStatus) {
+func (u *Uploader) Status(q kctlmsg.ArchiveRequest) (a kctlmsg.ArchiveStatus) {
 	if err := u.o.Owner.Halted(); err != nil {
 		a.HaltReason, a.Starting = err.Error(), errors.Is(err, errUnclaimed) || errors.Is(err, errOwnerUnchecked)
 		switch {
-		case errors.Is(err, errReleased), errors.Is(err, stored.ErrNotOwner):
-			a.HaltCause = private.CauseStoreUnclaimed
-		case errors.Is(err, stored.ErrTakeOverCancelled):
-			a.HaltCause = private.CauseTakeOverCancelled
+		case errors.Is(err, errReleased), errors.Is(err, storereader.ErrNotOwner):
+			a.HaltCause = kctlmsg.CauseStoreUnclaimed
+		case errors.Is(err, storereader.ErrTakeOverCancelled):
+			a.HaltCause = kctlmsg.CauseTakeOverCancelled
 		}
 	}
 	im := u.o.Replicas.Image()
@@ -53,8 +53,8 @@ func (u *Uploader) settingsOf(im *metadata.Image, t *metadata.Topic) *config.Top
 }
 
 func (u *Uploader) topicStatus(im *metadata.Image, t *metadata.Topic, c *config.TopicConfig, detailed bool,
-) private.ArchivedTopic {
-	s := private.ArchivedTopic{
+) kctlmsg.ArchivedTopic {
+	s := kctlmsg.ArchivedTopic{
 		Name: t.Name, Tiered: c.Archive.Tiered, Backup: c.Archive.Backup, PartitionCount: len(t.Partitions),
 	}
 	if c.Retention.Compact {
@@ -69,7 +69,7 @@ func (u *Uploader) topicStatus(im *metadata.Image, t *metadata.Topic, c *config.
 			// and the topic's figures are unknown, as they are without a leader.
 			continue
 		}
-		p := private.ArchivedPartition{
+		p := kctlmsg.ArchivedPartition{
 			Partition: v.id.Partition, LocalStart: v.LocalStart, ArchivedEnd: -1, ArchivedBytes: v.Pointer.Bytes,
 			UploadStatus: u.status(v),
 		}
@@ -87,9 +87,9 @@ func (u *Uploader) topicStatus(im *metadata.Image, t *metadata.Topic, c *config.
 
 // status reports how far a partition's uploads are behind. The size of the records that were
 // appended after the last scan is estimated from the log's average record size.
-func (u *Uploader) status(v *partitionView) private.UploadStatus {
+func (u *Uploader) status(v *partitionView) kctlmsg.UploadStatus {
 	if v.err != nil {
-		return private.UploadStatus{Error: v.err.Error()}
+		return kctlmsg.UploadStatus{Error: v.err.Error()}
 	}
 	var t partitionState
 	u.mu.Lock()
@@ -97,7 +97,7 @@ func (u *Uploader) status(v *partitionView) private.UploadStatus {
 		t = *known
 	}
 	u.mu.Unlock()
-	s := private.UploadStatus{LocalBytes: v.Bytes, LagMs: since(t.dueSince).Milliseconds()}
+	s := kctlmsg.UploadStatus{LocalBytes: v.Bytes, LagMs: since(t.dueSince).Milliseconds()}
 	if t.err != nil {
 		s.Error = t.err.Error()
 	}

@@ -43,7 +43,7 @@ const (
 type Options struct {
 	Self     metadata.BrokerID
 	Config   config.Archive
-	Store    objects.Store
+	Store    objstore.Store
 	Owner    *OwnerChecker
 	Replicas *replica.Set
 	// Propose appends a command to the metadata log. It must return only once Image shows the
@@ -59,7 +59,7 @@ type Options struct {
 	Wall         func() time.Time // dates and schedules uploads
 	Now          func() time.Time // the clock by which records expire, which may be far behind
 	Logger       *slog.Logger
-	Failures     *failing.Tracker
+	Failures     *taskhealth.Tracker
 	Registry     prometheus.Registerer
 }
 
@@ -68,7 +68,7 @@ type Uploader struct {
 	o       Options
 	metrics metrics
 	commits committer
-	rate    pace.Limiter
+	rate    ratelimit.Limiter
 	pauses  atomic.Int32
 	wake    chan struct{}
 	// backupRetention is karst.backup.retention.ms, as a time.Duration.
@@ -108,7 +108,7 @@ func New(o Options) *Uploader {
 func (u *Uploader) SetRate(bytesPerSecond int64) { u.rate.SetRate(float64(bytesPerSecond)) }
 
 // Wake makes the uploader look for due uploads now.
-func (u *Uploader) Wake() { tick.Wake(u.wake) }
+func (u *Uploader) Wake() { timeutil.Wake(u.wake) }
 
 // Run uploads until ctx ends.
 func (u *Uploader) Run(ctx context.Context) error {
@@ -117,7 +117,7 @@ func (u *Uploader) Run(ctx context.Context) error {
 	g.Go(func() { u.commits.run(ctx) })
 	for ctx.Err() == nil {
 		u.startDueJobs(ctx, &g)
-		tick.SleepOrWake(ctx.Done(), u.wake, tick.UntilTick(time.Now(), u.o.Config.TaskInterval))
+		timeutil.SleepOrWake(ctx.Done(), u.wake, timeutil.UntilTick(time.Now(), u.o.Config.TaskInterval))
 	}
 	return nil
 }
@@ -171,9 +171,9 @@ func (u *Uploader) needsJob(v *partitionView) bool {
 // reportOutcome tells the failure tracker whether a partition's uploads succeed or fail. The grace
 // period covers the short time in which a broker has not yet read who owns the store.
 func (u *Uploader) reportOutcome(v *partitionView, err error) {
-	u.o.Failures.Report(failing.Task{
-		Kind: failing.Uploads, Topic: v.topic, Partition: v.id.Partition, Owner: partitionWork{u, v.id},
-		Grace: failing.FailoverGrace,
+	u.o.Failures.Report(taskhealth.Task{
+		Kind: taskhealth.Uploads, Topic: v.topic, Partition: v.id.Partition, Owner: partitionWork{u, v.id},
+		Grace: taskhealth.FailoverGrace,
 	}, err)
 }
 
@@ -202,7 +202,7 @@ func (u *Uploader) startJob(ctx context.Context, g *sync.WaitGroup, v *partition
 		j := job{u: u, id: v.id, epoch: v.epoch, backupEnd: noBackupEnd}
 		u.finishJob(ctx, v, &j, j.run(ctx))
 		if j.committed && !j.complete {
-			tick.Wake(u.wake)
+			timeutil.Wake(u.wake)
 		}
 	})
 }

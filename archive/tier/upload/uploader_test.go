@@ -42,9 +42,9 @@ func TestArchiveMatchesLogDespiteStoreFailures(t *testing.T) {
 			r.create(1, tiered, "local.retention.ms=20000", "segment.ms=15000")
 			p, random := r.part(0), rand.New(rand.NewPCG(seed, 0))
 			var requests atomic.Uint64
-			r.store.SetFaults(func(objectstest.Request) objectstest.Fault {
-				faults := [16]objectstest.Fault{
-					{Err: objectstest.ErrUnavailable}, {LoseResponse: true}, {Delay: 30 * time.Second, Late: true}, {Delay: 3 * time.Second},
+			r.store.SetFaults(func(objstoretest.Request) objstoretest.Fault {
+				faults := [16]objstoretest.Fault{
+					{Err: objstoretest.ErrUnavailable}, {LoseResponse: true}, {Delay: 30 * time.Second, Late: true}, {Delay: 3 * time.Second},
 				}
 				return faults[rand.New(rand.NewPCG(seed, requests.Add(1))).IntN(len(faults))]
 			})
@@ -106,11 +106,11 @@ func TestLeaderDeposedAtAnyStepCommitsNothing(t *testing.T) {
 			r.create(1, tiered, keepsNone)
 			p, release := r.part(0), make(chan struct{})
 			p.write(20)
-			r.store.SetFaults(func(q objectstest.Request) objectstest.Fault {
+			r.store.SetFaults(func(q objstoretest.Request) objstoretest.Fault {
 				if strings.HasSuffix(q.Name, step) {
-					return objectstest.Fault{Hold: release, Late: true}
+					return objstoretest.Fault{Hold: release, Late: true}
 				}
-				return objectstest.Fault{}
+				return objstoretest.Fault{}
 			})
 			r.intercept(func(propose func() error) error { <-release; return propose() })
 			pass(0)
@@ -141,8 +141,8 @@ func TestCommitWithLostResponseIsNotUploadedAgain(t *testing.T) {
 			p.write(3)
 			pass(0)
 			p.checkArchived()
-			puts := r.store.Requests(objects.Put)
-			if puts != 2 || p.state().UploadStatus != (private.UploadStatus{LocalBytes: p.log().Size()}) {
+			puts := r.store.Requests(objstore.Put)
+			if puts != 2 || p.state().UploadStatus != (kctlmsg.UploadStatus{LocalBytes: p.log().Size()}) {
 				t.Errorf("applied=%t: %d PUTs, and the status is %+v", applied, puts, p.state())
 			}
 		})
@@ -153,24 +153,24 @@ func TestCommitWithLostResponseIsNotUploadedAgain(t *testing.T) {
 func TestCommitsAreBatchedAndIdlePartitionsMakeNoRequests(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(60, tiered, keepsNone)
-		r.store.SetFault(objectstest.Fault{Delay: 300 * time.Millisecond}, objects.Put)
+		r.store.SetFault(objstoretest.Fault{Delay: 300 * time.Millisecond}, objstore.Put)
 		for i := range int32(50) {
 			r.part(i).write(1)
 		}
 		pass(2 * interval)
-		puts, gets, proposals := r.store.Requests(objects.Put), r.store.Requests(objects.Get), len(r.proposals)
+		puts, gets, proposals := r.store.Requests(objstore.Put), r.store.Requests(objstore.Get), len(r.proposals)
 		for i, at := range r.proposals[1:] {
 			if pause := at.Sub(r.proposals[i]); pause < time.Second {
 				t.Errorf("commit %d came after %s", i+1, pause)
 			}
 		}
-		s := r.Status(private.ArchiveRequest{}).Topics[0]
+		s := r.Status(kctlmsg.ArchiveRequest{}).Topics[0]
 		if puts != 100 || proposals < 2 || proposals > 5 || s.LagBytes != 0 {
 			t.Errorf("%d PUTs and %d commits for 50 partitions, and the status is %+v", puts, proposals, s)
 		}
 		pass(3 * time.Minute)
-		gets = r.store.Requests(objects.Get) - gets
-		if r.store.Requests(objects.Put) != puts || gets != 3 ||
+		gets = r.store.Requests(objstore.Get) - gets
+		if r.store.Requests(objstore.Put) != puts || gets != 3 ||
 			len(r.proposals) != proposals || len(r.Uploader.mu.states) != 0 {
 			t.Errorf("three idle minutes took %d GETs, or a PUT or commit; %d are tracked",
 				gets, len(r.Uploader.mu.states))
@@ -228,11 +228,11 @@ func TestFailingPartitionBacksOffWithoutBlockingOthers(t *testing.T) {
 		r.create(3, tiered, keepsNone)
 		hangs, fails, works := r.part(0), r.part(1), r.part(2)
 		var attempts atomic.Int32
-		r.store.SetFaults(func(q objectstest.Request) (f objectstest.Fault) {
+		r.store.SetFaults(func(q objstoretest.Request) (f objstoretest.Fault) {
 			if strings.HasPrefix(q.Name, archive.PartitionPrefix(hangs.id)) {
 				f.Hold = make(chan struct{})
 			} else if strings.HasPrefix(q.Name, archive.PartitionPrefix(fails.id)) {
-				f.Err = objects.ErrDenied
+				f.Err = objstore.ErrDenied
 				attempts.Add(1)
 			}
 			return f
@@ -266,19 +266,19 @@ func TestOutageDeletesNothingAndUploadsCatchUp(t *testing.T) {
 		p.write(16)
 		pass(0)
 		p.checkArchived()
-		r.store.SetFault(objectstest.Fault{Hold: make(chan struct{})})
+		r.store.SetFault(objstoretest.Fault{Hold: make(chan struct{})})
 		for range 30 {
 			p.write(5)
 			pass(0)
 		}
-		s := r.Status(private.ArchiveRequest{})
+		s := r.Status(kctlmsg.ArchiveRequest{})
 		if s.HaltReason == "" || s.Topics[0].LagMs < 100_000 || p.log().LocalStart() > 16 {
 			t.Errorf("the local log starts at %d, and the status is %+v", p.log().LocalStart(), s)
 		}
 		r.store.SetFaults(nil)
 		pass(2 * time.Minute)
 		p.checkArchived()
-		if s := p.state(); s.LocalStart != p.log().End() || s.UploadStatus != (private.UploadStatus{}) {
+		if s := p.state(); s.LocalStart != p.log().End() || s.UploadStatus != (kctlmsg.UploadStatus{}) {
 			t.Errorf("afterwards the status is %+v", s)
 		}
 	})
@@ -299,11 +299,11 @@ func TestStoreOfAnotherOwnerHaltsUploadsAndDeletion(t *testing.T) {
 			r.store.SetRaw(archive.OwnerKey, owner) // the next upload is under way before the periodic check
 			p.write(16)
 			pass(0)
-			puts := r.store.Requests(objects.Put)
+			puts := r.store.Requests(objstore.Put)
 			pass(2 * time.Minute)
-			halted := r.Status(private.ArchiveRequest{}).HaltReason
+			halted := r.Status(kctlmsg.ArchiveRequest{}).HaltReason
 			s := p.state()
-			if !strings.Contains(halted, reason) || s.ArchivedEnd != 16 || r.store.Requests(objects.Put) != puts {
+			if !strings.Contains(halted, reason) || s.ArchivedEnd != 16 || r.store.Requests(objstore.Put) != puts {
 				t.Errorf("halted is %q, want %q; the status is %+v", halted, reason, s)
 			}
 			r.store.SetRaw(archive.OwnerKey, ours)
@@ -334,7 +334,7 @@ func TestOwnershipChangesTakeEffectImmediately(t *testing.T) {
 		log := p.log()
 		r.change(metadata.ReleaseStoreOwnership{})
 		pass(time.Minute)
-		halted := r.Status(private.ArchiveRequest{}).HaltReason
+		halted := r.Status(kctlmsg.ArchiveRequest{}).HaltReason
 		if !strings.Contains(halted, "store claim") || log.LocalStart() != 0 {
 			t.Errorf("halted is %q, and the local log starts at %d", halted, log.LocalStart())
 		}
@@ -413,7 +413,7 @@ func TestRetentionRaisesTheStartBeforeTheCatalogShrinks(t *testing.T) {
 		pass(interval)
 		p.checkArchived()
 
-		r.store.SetFault(objectstest.Fault{Delay: interval}, objects.Put)
+		r.store.SetFault(objstoretest.Fault{Delay: interval}, objstore.Put)
 		p.write(18)
 		pass(0)
 		if p.log().Start() != 16 || p.pointer().Start != 0 {
@@ -474,10 +474,10 @@ func TestBackfillLeavesTheDiskButStaysInTheStoreForTheGracePeriod(t *testing.T) 
 		if p.log().Start() != 0 || p.log().LocalStart() != 20 {
 			t.Fatalf("the log starts at %d, and locally at %d", p.log().Start(), p.log().LocalStart())
 		}
-		reads := r.store.Requests(objects.Get)
+		reads := r.store.Requests(objstore.Get)
 		pass(8 * time.Minute)
 		// The only reads that remain are the checks of the store's owner.
-		if n := r.store.Requests(objects.Get) - reads; n > int(8*time.Minute/interval)+1 {
+		if n := r.store.Requests(objstore.Get) - reads; n > int(8*time.Minute/interval)+1 {
 			t.Errorf("%d reads during the grace period", n)
 		}
 		p.checkArchived()
@@ -538,7 +538,7 @@ func TestArchiveIsResetIfCatalogIsLostOrAllRecordsAreDeleted(t *testing.T) {
 }
 
 func TestPointerKeepsItsEpochIfLogStartPassesTheUpload(t *testing.T) {
-	for _, step := range []objects.Op{objects.Get, objects.Put} {
+	for _, step := range []objstore.Op{objstore.Get, objstore.Put} {
 		withFixture(t, func(t *testing.T, r *fixture) {
 			r.create(1, backedUp)
 			p := r.part(0)
@@ -550,12 +550,12 @@ func TestPointerKeepsItsEpochIfLogStartPassesTheUpload(t *testing.T) {
 			}
 			r.elect()
 			p.write(2)
-			r.store.SetFaults(func(q objectstest.Request) objectstest.Fault {
+			r.store.SetFaults(func(q objstoretest.Request) objstoretest.Fault {
 				if q.Op == step {
 					_, err := p.DeleteRecords(3)
 					r.must(err)
 				}
-				return objectstest.Fault{}
+				return objstoretest.Fault{}
 			})
 			r.intercept(func(propose func() error) error {
 				err := propose()
@@ -610,8 +610,8 @@ func TestUploadsRespectRateLimit(t *testing.T) {
 		p := r.part(0)
 		p.write(16 * 10)
 		pass(40 * time.Second)
-		if r.store.Requests(objects.Put) < 4 || r.store.Requests(objects.Put) > 5 {
-			t.Errorf("%d pieces in 45 s, at one in 10 s", r.store.Requests(objects.Put))
+		if r.store.Requests(objstore.Put) < 4 || r.store.Requests(objstore.Put) > 5 {
+			t.Errorf("%d pieces in 45 s, at one in 10 s", r.store.Requests(objstore.Put))
 		}
 		r.SetRate(1 << 30)
 		pass(0)

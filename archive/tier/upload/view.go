@@ -105,7 +105,7 @@ func (u *Uploader) viewOf(im *metadata.Image, t *metadata.Topic, p *replica.Part
 	// a LocalStart above Start, as if some records were only in the object store.
 	v.LocalStart = v.log.LocalStart()
 	v.Start, v.End, v.Bytes = max(v.log.Start(), v.Pointer.Start), v.log.HighWatermark(), v.log.Size()
-	v.MissingRecords = u.o.Replicas.HasUndismissedHoles(p, mark.Range{From: v.Start, To: v.Pointer.End})
+	v.MissingRecords = u.o.Replicas.HasUndismissedHoles(p, incomplete.Range{From: v.Start, To: v.Pointer.End})
 	_, v.DiskFull = errors.AsType[*files.FullError](v.log.CheckWritable())
 	if c := t.Partitions[p.Index()].Ingest; c != nil {
 		v.Hold = c.HoldRetention
@@ -130,8 +130,8 @@ func (v *partitionView) idle(now, expiry time.Time) bool {
 // end offset, and has the same leader epoch there. It loads an idle log only if the log has records
 // of a later epoch.
 func (v *partitionView) logContinuesArchive() bool {
-	a := partition.ArchivedRange{Start: v.Pointer.Start, End: v.Pointer.End, LastEpoch: v.Pointer.LastEpoch}
-	log := partition.LogState{
+	a := replication.ArchivedRange{Start: v.Pointer.Start, End: v.Pointer.End, LastEpoch: v.Pointer.LastEpoch}
+	log := replication.LogState{
 		Start: v.Start, LocalStart: v.LocalStart, End: v.log.End(), LastEpoch: metadata.LeaderEpoch(v.log.LastEpoch()),
 	}
 	// An unreadable log knows no leader epochs. That must not count as divergence, which could drop

@@ -34,12 +34,12 @@ type fixture struct {
 
 func withFixture(t *testing.T, test func(*testing.T, *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		quiet, im, feed := slog.New(slog.DiscardHandler), metadata.Empty(), make(logkit.Updates, 10)
-		r, dirs := &fixture{t: t}, logkit.OpenDirs(t, storage.DirsOptions{})
+		quiet, im, feed := slog.New(slog.DiscardHandler), metadata.Empty(), make(replicatest.Updates, 10)
+		r, dirs := &fixture{t: t}, replicatest.OpenDirs(t, storage.DirsOptions{})
 		t.Cleanup(func() { r.is(dirs.Close(), nil) })
-		set := replica.NewSet(replica.Options{BrokerID: 1, Dirs: dirs, Static: logkit.CacheDurabilitySettings(), Logger: quiet})
+		set := replica.NewSet(replica.Options{BrokerID: 1, Dirs: dirs, Static: replicatest.CacheDurabilitySettings(), Logger: quiet})
 		r.change = func(c metadata.Command) {
-			u := logkit.Apply(t, im, set, c)
+			u := replicatest.Apply(t, im, set, c)
 			im = u.Image
 			feed <- u
 		}

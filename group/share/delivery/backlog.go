@@ -22,7 +22,7 @@ func (q *queue) setTimerLocked(due time.Duration) {
 
 // Backlog describes a share group's unfinished records in a partition that this broker leads. It does
 // not wait for a queue to load. Without a queue, no pause has begun.
-func (s *Service) Backlog(key share.Key, stored private.LagQuery, logEnd int64) share.Backlog {
+func (s *Service) Backlog(key share.Key, stored kctlmsg.LagQuery, logEnd int64) share.Backlog {
 	logStart, _ := replica.LogStart(s.o.Set, key.Topic, key.Partition)
 	start := max(stored.Offset, logStart)
 	b, loaded := share.Backlog{Next: start, FirstUndelivered: start}, false

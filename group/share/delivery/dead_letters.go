@@ -41,7 +41,7 @@ var errNoDeadLetterTopic = errors.New("the records reached the delivery limit, a
 // in flight until its letter is committed and synced, so a failover or a power failure may repeat a
 // letter and cannot lose one.
 func (q *queue) forwardDeadLetters(ctx context.Context) {
-	work := q.failingWork(failing.DeadLetters)
+	work := q.failingWork(taskhealth.DeadLetters)
 	defer q.s.o.Failures.Report(work, nil)
 	for failure := error(nil); !q.closed.Load(); {
 		due, conf := q.dueDeadLetters()
@@ -59,7 +59,7 @@ func (q *queue) forwardDeadLetters(ctx context.Context) {
 		if err != nil && failure == nil {
 			q.warn("cannot write to the dead-letter topic; keeping the records and retrying", err)
 		}
-		if failure = err; failure != nil && !tick.Sleep(ctx.Done(), sweepInterval) {
+		if failure = err; failure != nil && !timeutil.Sleep(ctx.Done(), sweepInterval) {
 			return
 		}
 	}

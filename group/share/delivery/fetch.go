@@ -27,7 +27,7 @@ func (x *shareCall) fetch(ctx context.Context) {
 		}
 	}
 	wake := make(signal, 1)
-	appends := replica.Waiter{Wake: func() { tick.Wake(wake) }}
+	appends := replica.Waiter{Wake: func() { timeutil.Wake(wake) }}
 	deadline := time.NewTimer(time.Until(x.Fetch.Deadline))
 	defer deadline.Stop()
 	for done := false; !done; {
@@ -147,7 +147,7 @@ func (x *shareCall) tryAcquire(ctx context.Context, fetchable []fetchedPartition
 		case err != nil:
 			x.result(src.key.TopicPartition).Err, hasResponse = err, true
 		case more:
-			tick.Wake(wake)
+			timeutil.Wake(wake)
 		}
 	}
 	x.flushAcks()

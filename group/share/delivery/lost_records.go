@@ -77,7 +77,7 @@ func skipUndeliverable(part *replica.Partition, ends replica.Ends, at int64, com
 
 // loadIfOutdated begins to load a queue if settle would change its stored state, and reports whether
 // this broker counts its losses. It leaves a copy alone, whose mirror would take that for a read.
-func (s *Service) loadIfOutdated(key share.Key, part *replica.Partition, stored private.LagQuery) (counts bool) {
+func (s *Service) loadIfOutdated(key share.Key, part *replica.Partition, stored kctlmsg.LagQuery) (counts bool) {
 	t, ok := s.o.Set.Image().TopicByID(key.Topic)
 	ends, err := part.Ends(-1)
 	if !ok || err != nil || int(key.Partition) >= len(t.Partitions) || t.Partitions[key.Partition].Ingest != nil {

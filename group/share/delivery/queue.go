@@ -38,7 +38,7 @@ type queue struct {
 	closed  atomic.Bool
 	reading sync.Mutex // held while a fetch reads the log, so that two do not read the same records
 
-	dismissedMs atomic.Int64 // see private.LagQuery
+	dismissedMs atomic.Int64 // see kctlmsg.LagQuery
 	deliverable atomic.Int64 // one more than the offset at which settle has last found a record
 
 	mu             sync.Mutex
@@ -85,7 +85,7 @@ func (q *queue) watch(c signal) (ready bool, failure error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.closed.Load() {
-		tick.Wake(c)
+		timeutil.Wake(c)
 		return false, nil
 	}
 	if q.waiters == nil {
@@ -116,7 +116,7 @@ func (q *queue) unwatch(c signal) {
 
 func (q *queue) wakeLocked() {
 	for c := range q.waiters {
-		tick.Wake(c)
+		timeutil.Wake(c)
 	}
 }
 
@@ -226,15 +226,15 @@ func (q *queue) noteOutcomeLocked(err error) {
 	if !errors.Is(err, store.ErrNotAvailable) {
 		err = nil // other errors concern the group, and are no failure of the coordinator
 	}
-	work := q.failingWork(failing.ShareCoordinator)
-	work.Expiry = failing.RetryExpiry // it is tried again only while members fetch
+	work := q.failingWork(taskhealth.ShareCoordinator)
+	work.Expiry = taskhealth.RetryExpiry // it is tried again only while members fetch
 	q.s.o.Failures.Report(work, err)
 }
 
-func (q *queue) failingWork(part failing.Kind) failing.Task {
-	return failing.Task{
+func (q *queue) failingWork(part taskhealth.Kind) taskhealth.Task {
+	return taskhealth.Task{
 		Kind: part, Topic: q.part.Topic(), Partition: q.key.Partition, Group: q.key.Group, Owner: q,
-		Grace: failing.FailoverGrace,
+		Grace: taskhealth.FailoverGrace,
 	}
 }
 

@@ -42,7 +42,7 @@ type Options struct {
 	CreateDeadLetterTopic func(ctx context.Context, name string) error
 	Wall                  func() time.Time
 	Logger                *slog.Logger
-	Failures              *failing.Tracker
+	Failures              *taskhealth.Tracker
 	Registry              prometheus.Registerer
 }
 
@@ -112,7 +112,7 @@ func (s *Service) allQueues() []*queue {
 }
 
 func (s *Service) sweep(ctx context.Context) {
-	for tick.Sleep(ctx.Done(), tick.UntilTick(time.Now(), sweepInterval)) {
+	for timeutil.Sleep(ctx.Done(), timeutil.UntilTick(time.Now(), sweepInterval)) {
 		for _, q := range s.allQueues() {
 			q.sweep()
 		}

@@ -26,7 +26,7 @@ type sessions struct {
 
 func withSessions(t *testing.T, test func(*testing.T, *sessions)) {
 	synctest.Test(t, func(t *testing.T) {
-		dirs := logkit.OpenDirs(t, storage.DirsOptions{})
+		dirs := replicatest.OpenDirs(t, storage.DirsOptions{})
 		t.Cleanup(func() { _ = dirs.Close() }) // they are in memory and empty
 		s := New(Options{Set: replica.NewSet(replica.Options{Dirs: dirs}), Config: config.Share{MaxSessions: 2}})
 		t.Cleanup(testkit.Run(t, s.Run))

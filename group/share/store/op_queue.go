@@ -96,7 +96,7 @@ func (l *opQueue) flush() {
 	l.waiting = slices.Replace(l.waiting, 0, len(taken), retry...)
 	l.mu.Unlock()
 	if len(retry) > 0 {
-		tick.Sleep(l.store.ctx.Done(), retryBackoff)
+		timeutil.Sleep(l.store.ctx.Done(), retryBackoff)
 	}
 }
 

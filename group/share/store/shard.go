@@ -139,8 +139,8 @@ func (sh *shard) loadLocked() error {
 	if sh.states != nil {
 		return nil
 	}
-	work := failing.Task{
-		Kind: failing.ShareCoordinator, Topic: Topic, Partition: sh.part.Index(), Owner: sh, Grace: failing.FailoverGrace,
+	work := taskhealth.Task{
+		Kind: taskhealth.ShareCoordinator, Topic: Topic, Partition: sh.part.Index(), Owner: sh, Grace: taskhealth.FailoverGrace,
 	}
 	err := sh.load()
 	if err == nil {

@@ -41,7 +41,7 @@ type Options struct {
 	CreateTopic func()
 	Wall        func() time.Time
 	Logger      *slog.Logger
-	Failures    *failing.Tracker
+	Failures    *taskhealth.Tracker
 }
 
 // Store holds the share state that this broker leads, and routes operations on other state to its
@@ -72,7 +72,7 @@ func New(o Options) *Store {
 // Run frees the state of partitions that this broker no longer leads, until ctx ends. Operations fail from then on.
 func (s *Store) Run(ctx context.Context) error {
 	defer s.stop()
-	for tick.Sleep(ctx.Done(), time.Minute) {
+	for timeutil.Sleep(ctx.Done(), time.Minute) {
 		s.mu.Lock()
 		for i, sh := range s.shards {
 			if sh.Ended() {
@@ -103,7 +103,7 @@ func (s *Store) Do(ctx context.Context, ops ...share.Op) []Result {
 		if err == nil {
 			break
 		}
-		if time.Now().After(deadline) || !tick.Sleep(ctx.Done(), retryBackoff) {
+		if time.Now().After(deadline) || !timeutil.Sleep(ctx.Done(), retryBackoff) {
 			return failedResults(len(ops), err)
 		}
 	}

@@ -35,9 +35,9 @@ type fixture struct {
 func withFixture(t *testing.T, test func(*testing.T, *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		quiet := slog.New(slog.DiscardHandler)
-		r := &fixture{t: t, im: metadata.Empty(), dirs: logkit.OpenDirs(t, storage.DirsOptions{})}
+		r := &fixture{t: t, im: metadata.Empty(), dirs: replicatest.OpenDirs(t, storage.DirsOptions{})}
 		t.Cleanup(func() { r.is(r.dirs.Close(), nil) })
-		r.set = replica.NewSet(replica.Options{BrokerID: 1, Dirs: r.dirs, Static: logkit.CacheDurabilitySettings(), Logger: quiet})
+		r.set = replica.NewSet(replica.Options{BrokerID: 1, Dirs: r.dirs, Static: replicatest.CacheDurabilitySettings(), Logger: quiet})
 		r.register(1)
 		r.change(metadata.CreateTopic{ID: jobs, Name: "jobs", Partitions: [][]metadata.BrokerID{{1}}})
 		r.Store = New(Options{
@@ -51,7 +51,7 @@ func withFixture(t *testing.T, test func(*testing.T, *fixture)) {
 
 func (r *fixture) startSyncing() { r.t.Cleanup(testkit.Run(r.t, r.dirs.Run)) }
 
-func (r *fixture) change(c metadata.Command) { r.im = logkit.Apply(r.t, r.im, r.set, c).Image }
+func (r *fixture) change(c metadata.Command) { r.im = replicatest.Apply(r.t, r.im, r.set, c).Image }
 
 // register starts a broker, or starts it again: it then leads its partitions in a new epoch.
 func (r *fixture) register(id metadata.BrokerID) {

@@ -10,7 +10,7 @@ import (
 )
 
 // Compare serves `kctl mirror verify`. It changes nothing, and does not contact the source.
-func (s *Service) Compare(ctx context.Context, q private.CompareRequest) (found []private.MirrorFinding, err error) {
+func (s *Service) Compare(ctx context.Context, q kctlmsg.CompareRequest) (found []kctlmsg.MirrorFinding, err error) {
 	err = s.proposeChange(ctx, q.Name, nil, func(v controller.View, t mirror.Target) (metadata.AlterMirror, error) {
 		settings, _ := mirror.ParseSettings(t.Mirror.Settings) // the settings were validated before they were stored
 		now := s.o.Wall()

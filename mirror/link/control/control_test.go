@@ -22,14 +22,14 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	linktest.SetParallelism()
+	mirrortest.SetParallelism()
 	goleak.VerifyTestMain(m)
 }
 
 type fixture struct {
-	*linktest.Destination
+	*mirrortest.Destination
 	t       *testing.T
-	source  *linktest.Source
+	source  *mirrortest.Source
 	service *control.Service
 	stop    func() // ends the service
 }
@@ -40,9 +40,9 @@ func newFixture(t *testing.T) *fixture { return newFixtureWith(t, nil) }
 // newFixtureWith is newFixture with some broker settings.
 func newFixtureWith(t *testing.T, settings map[string]string) *fixture {
 	t.Parallel()
-	r := &fixture{t: t, source: linktest.NewSource(t)}
-	r.source.WithState(func(st *linktest.State) { st.AddTopic("t", 1).Partitions[0].Write("a", "b", "c") })
-	r.Destination = linktest.NewDestination(t, settings)
+	r := &fixture{t: t, source: mirrortest.NewSource(t)}
+	r.source.WithState(func(st *mirrortest.State) { st.AddTopic("t", 1).Partitions[0].Write("a", "b", "c") })
+	r.Destination = mirrortest.NewDestination(t, settings)
 	r.start()
 	return r
 }
@@ -50,17 +50,17 @@ func newFixtureWith(t *testing.T, settings map[string]string) *fixture {
 // start runs a service that remembers nothing, as a new controller does.
 func (r *fixture) start() {
 	r.service = control.New(control.Options{
-		Self: linktest.BrokerID, Config: r.Config.Mirror, Quorum: r.Quorum, Cluster: r.Cluster, Replicas: r.Replicas,
+		Self: mirrortest.BrokerID, Config: r.Config.Mirror, Quorum: r.Quorum, Cluster: r.Cluster, Replicas: r.Replicas,
 		MetaSync: r.MetaSync, Progress: r.Fetchers.Progress, Wall: time.Now, Logger: r.Logger, Failures: r.Failures,
-		Cutoff: linktest.CutoffWithoutDowntime, RefreshEndOffsets: r.Fetchers.RefreshEndOffsets,
+		Cutoff: mirrortest.CutoffWithoutDowntime, RefreshEndOffsets: r.Fetchers.RefreshEndOffsets,
 	})
 	r.stop = testkit.Run(r.t, r.service.Run)
 	r.t.Cleanup(r.stop)
 }
 
-func (r *fixture) create(dryRun bool) (private.MirrorPlan, error) {
-	return r.service.Create(r.t.Context(), private.CreateMirrorRequest{
-		Name: linktest.Mirror, Settings: map[string]string{"bootstrap.servers": r.source.Address()}, DryRun: dryRun,
+func (r *fixture) create(dryRun bool) (kctlmsg.MirrorPlan, error) {
+	return r.service.Create(r.t.Context(), kctlmsg.CreateMirrorRequest{
+		Name: mirrortest.Mirror, Settings: map[string]string{"bootstrap.servers": r.source.Address()}, DryRun: dryRun,
 	})
 }
 
@@ -74,12 +74,12 @@ func (r *fixture) mirror() *fixture {
 	return r
 }
 
-func (r *fixture) try(q private.ChangeMirrorRequest) (private.ChangeMirrorResponse, error) {
-	q.Name = linktest.Mirror
+func (r *fixture) try(q kctlmsg.ChangeMirrorRequest) (kctlmsg.ChangeMirrorResponse, error) {
+	q.Name = mirrortest.Mirror
 	return r.service.Change(r.t.Context(), q)
 }
 
-func (r *fixture) change(q private.ChangeMirrorRequest) private.ChangeMirrorResponse {
+func (r *fixture) change(q kctlmsg.ChangeMirrorRequest) kctlmsg.ChangeMirrorResponse {
 	r.t.Helper()
 	resp, err := r.try(q)
 	if err != nil {
@@ -88,8 +88,8 @@ func (r *fixture) change(q private.ChangeMirrorRequest) private.ChangeMirrorResp
 	return resp
 }
 
-func (r *fixture) status() private.Mirror {
-	return r.service.Status(r.t.Context(), private.MirrorsRequest{}).Mirrors[0]
+func (r *fixture) status() kctlmsg.Mirror {
+	return r.service.Status(r.t.Context(), kctlmsg.MirrorsRequest{}).Mirrors[0]
 }
 
 func (r *fixture) awaitState(want string) {
@@ -101,7 +101,7 @@ func (r *fixture) awaitWaiting(reason string) {
 	r.t.Helper()
 	testkit.Eventually(r.t, "the cut-over to wait with: "+reason, func() bool {
 		s := r.status()
-		if s.State == private.StateStopped {
+		if s.State == kctlmsg.StateStopped {
 			r.t.Fatalf("the cut-over has ended, and should wait with: %s", reason)
 		}
 		return mentions(s.Waiting, reason)
@@ -111,13 +111,13 @@ func (r *fixture) awaitWaiting(reason string) {
 func (r *fixture) awaitSourceSettings(want map[string]string) {
 	r.t.Helper()
 	testkit.Eventually(r.t, "the settings of t at the source", func() (equal bool) {
-		r.source.WithState(func(st *linktest.State) { equal = maps.Equal(st.Topics["t"].Settings, want) })
+		r.source.WithState(func(st *mirrortest.State) { equal = maps.Equal(st.Topics["t"].Settings, want) })
 		return equal
 	})
 }
 
 func (r *fixture) deny(ops ...kmsg.ACLOperation) {
-	r.source.WithState(func(st *linktest.State) { st.Topics["t"].Denied = ops })
+	r.source.WithState(func(st *mirrortest.State) { st.Topics["t"].Denied = ops })
 }
 
 func (r *fixture) wantRejection(err error, text string) {
@@ -140,20 +140,20 @@ func (r *fixture) setting(name string) string {
 	return config.ParseStored(stored[name]).Value
 }
 
-func mentions(notes []private.MirrorNote, text string) bool {
-	return slices.ContainsFunc(notes, func(n private.MirrorNote) bool { return strings.Contains(n.Text, text) })
+func mentions(notes []kctlmsg.MirrorNote, text string) bool {
+	return slices.ContainsFunc(notes, func(n kctlmsg.MirrorNote) bool { return strings.Contains(n.Text, text) })
 }
 
 func TestDryRunCountsAndCreatesNothing(t *testing.T) {
 	r := newFixture(t)
 	var size int
-	r.source.WithState(func(st *linktest.State) {
+	r.source.WithState(func(st *mirrortest.State) {
 		p := st.Topics["t"].Partitions[0]
 		p.Start, size = 1, 3*len(p.Batches[0])
-		st.Groups["g"] = &linktest.Group{Offsets: map[string]int64{"t": 2}}
+		st.Groups["g"] = &mirrortest.Group{Offsets: map[string]int64{"t": 2}}
 	})
 	plan, err := r.create(true)
-	want := []private.PlannedTopic{{Name: "t", Partitions: 1, Records: 2, Bytes: int64(size)}}
+	want := []kctlmsg.PlannedTopic{{Name: "t", Partitions: 1, Records: 2, Bytes: int64(size)}}
 	if err != nil || plan.SourceID != "source" || plan.Groups != 1 || !slices.Equal(plan.Topics, want) {
 		t.Fatalf("got the plan %+v, %v", plan, err)
 	}
@@ -182,7 +182,7 @@ func TestCreateRejectsUnusableSource(t *testing.T) {
 	for id, text := range map[string]string{
 		"": "reports no cluster ID", r.Quorum.Image().ClusterID().String(): "is this same cluster",
 	} {
-		r.source.WithState(func(st *linktest.State) { st.ClusterID = id })
+		r.source.WithState(func(st *mirrortest.State) { st.ClusterID = id })
 		if _, err := r.create(false); err == nil || !strings.Contains(err.Error(), text) {
 			t.Errorf("got the error %v, want %q", err, text)
 		}
@@ -195,9 +195,9 @@ func TestCreateRejectsUnusableSource(t *testing.T) {
 
 func TestCreateRetriesSettingsOfTopicUnknownToBroker(t *testing.T) {
 	r := newFixture(t)
-	r.source.WithState(func(st *linktest.State) { st.Topics["t"].Settings["retention.ms"] = "123456789" })
+	r.source.WithState(func(st *mirrortest.State) { st.Topics["t"].Settings["retention.ms"] = "123456789" })
 	first := true
-	linktest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
+	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
 		if first {
 			resp.Resources[0].ErrorCode, first = kerr.UnknownTopicOrPartition.Code, false
 		}
@@ -209,13 +209,13 @@ func TestCreateRetriesSettingsOfTopicUnknownToBroker(t *testing.T) {
 
 func TestPollsSyncTopicsPartitionsSettingsAndGroups(t *testing.T) {
 	r := newFixture(t).mirror()
-	r.source.WithState(func(st *linktest.State) {
+	r.source.WithState(func(st *mirrortest.State) {
 		st.AddTopic("new", 1).Partitions[0].Write("x")
 		old := st.Topics["t"]
-		old.Partitions = append(old.Partitions, &linktest.Partition{})
+		old.Partitions = append(old.Partitions, &mirrortest.Partition{})
 		old.Partitions[1].Write("y", "z")
 		old.Settings["max.message.bytes"] = "5000"
-		st.Groups["g"] = &linktest.Group{Offsets: map[string]int64{"t": 2}}
+		st.Groups["g"] = &mirrortest.Group{Offsets: map[string]int64{"t": 2}}
 	})
 	r.AwaitCopied("new", 0, 1)
 	r.AwaitCopied("t", 1, 2)
@@ -240,14 +240,14 @@ func TestStatusShowsAnOutageOfTheSource(t *testing.T) {
 
 func TestSourceWithDifferentClusterIDIsRejected(t *testing.T) {
 	r := newFixture(t).mirror()
-	other := linktest.NewSource(t)
-	other.WithState(func(st *linktest.State) { st.ClusterID = "other" })
-	_, err := r.try(private.ChangeMirrorRequest{
-		Action: private.MirrorAlter, Settings: map[string]string{"bootstrap.servers": other.Address()},
+	other := mirrortest.NewSource(t)
+	other.WithState(func(st *mirrortest.State) { st.ClusterID = "other" })
+	_, err := r.try(kctlmsg.ChangeMirrorRequest{
+		Action: kctlmsg.MirrorAlter, Settings: map[string]string{"bootstrap.servers": other.Address()},
 	})
 	r.wantRejection(err, "belongs to cluster other")
 
-	r.source.WithState(func(st *linktest.State) { st.ClusterID = "other"; st.AddTopic("foreign", 1) })
+	r.source.WithState(func(st *mirrortest.State) { st.ClusterID = "other"; st.AddTopic("foreign", 1) })
 	testkit.Eventually(t, "the poll to fail", func() bool {
 		return strings.Contains(r.status().SourceError, "belongs to cluster other")
 	})
@@ -259,42 +259,42 @@ func TestSourceWithDifferentClusterIDIsRejected(t *testing.T) {
 func TestFailoverNeedsNoSource(t *testing.T) {
 	r := newFixture(t).mirror()
 	r.source.SetDown(true)
-	resp := r.change(private.ChangeMirrorRequest{Action: private.MirrorFailover})
+	resp := r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorFailover})
 	if len(resp.Losses) != 1 || resp.Losses[0].LagRecords != 0 {
 		t.Errorf("got the losses %+v, want the last known lag of t-0", resp.Losses)
 	}
-	r.awaitState(private.StateStopped)
+	r.awaitState(kctlmsg.StateStopped)
 }
 
 func TestRecoverDiscardsRecordsLostAtSource(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		lose func(*linktest.State)
+		lose func(*mirrortest.State)
 		from int64
 		anew bool
 	}{
-		"unclean election": {from: 2, lose: func(st *linktest.State) {
+		"unclean election": {from: 2, lose: func(st *mirrortest.State) {
 			p := st.Topics["t"].Partitions[0]
 			p.Truncate(2)
 			p.Elect(1)
 			p.Write("x", "y")
 		}},
-		"topic created again": {anew: true, lose: func(st *linktest.State) {
+		"topic created again": {anew: true, lose: func(st *mirrortest.State) {
 			st.AddTopic("t", 1).Partitions[0].Write("w", "x", "y", "z")
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newFixture(t).mirror()
 			r.source.WithState(c.lose)
-			r.awaitState(private.StateFailed)
+			r.awaitState(kctlmsg.StateFailed)
 			testkit.Eventually(t, "retention to be suspended", func() bool {
 				local, _ := r.Quorum.Image().Topic("t")
 				return local.Partitions[0].Ingest.HoldRetention
 			})
-			_, err := r.try(private.ChangeMirrorRequest{Action: private.MirrorCutover})
+			_, err := r.try(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover})
 			r.wantRejection(err, "t-0 has failed")
 
-			recovery := private.ChangeMirrorRequest{Action: private.MirrorRecover}
+			recovery := kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorRecover}
 			r.source.SetDown(true)
 			_, err = r.try(recovery)
 			r.wantRejection(err, "cannot reach the source")
@@ -311,11 +311,11 @@ func TestRecoverDiscardsRecordsLostAtSource(t *testing.T) {
 func TestStatusWaitSeesNewlyCreatedSourceTopic(t *testing.T) {
 	r := newFixtureWith(t, map[string]string{"mirror.metadata.refresh.interval.ms": "3600000"}).mirror()
 	testkit.Eventually(t, "the mirror to catch up", func() bool { return len(mirror.Obstacles(r.status(), 0)) == 0 })
-	r.source.WithState(func(st *linktest.State) { st.AddTopic("new", 1).Partitions[0].Write("x") })
+	r.source.WithState(func(st *mirrortest.State) { st.AddTopic("new", 1).Partitions[0].Write("x") })
 	began := time.Now()
-	var m private.Mirror
+	var m kctlmsg.Mirror
 	testkit.Eventually(t, "it to catch up again", func() bool {
-		q := private.MirrorsRequest{WithinMs: time.Since(began).Milliseconds()}
+		q := kctlmsg.MirrorsRequest{WithinMs: time.Since(began).Milliseconds()}
 		m = r.service.Status(t.Context(), q).Mirrors[0]
 		return q.WithinMs > 0 && len(mirror.Obstacles(m, 0)) == 0
 	})

@@ -51,7 +51,7 @@ type cutovers struct {
 	polledFor map[time.Time]bool
 	// active has a note for each consumer group that blocked the cut-over at the last check.
 	// costlyCheckAt is the time of that check.
-	active        []private.MirrorNote
+	active        []kctlmsg.MirrorNote
 	costlyCheckAt time.Time
 }
 
@@ -75,7 +75,7 @@ func (c *cutovers) advance(ctx context.Context) bool {
 	if len(all) == 0 {
 		clear(c.polledFor)
 	}
-	var waiting []private.MirrorNote
+	var waiting []kctlmsg.MirrorNote
 	complete := len(all) > 0
 	for _, t := range all {
 		if expired(t) {
@@ -86,10 +86,10 @@ func (c *cutovers) advance(ctx context.Context) bool {
 		bounded, cancel := context.WithDeadline(ctx, deadline(t))
 		notes, err := c.round(bounded, t)
 		if err != nil {
-			notes = []private.MirrorNote{{Text: err.Error()}}
+			notes = []kctlmsg.MirrorNote{{Text: err.Error()}}
 		}
 		if errors.As(err, new(freezeRejectedError)) {
-			notes[0].Kind = private.NoteFreezeFailed
+			notes[0].Kind = kctlmsg.NoteFreezeFailed
 			c.setWaiting(notes)
 			c.abandonCutover(ctx, t, c.unfreeze(ctx, t.Topics))
 		}
@@ -102,11 +102,11 @@ func (c *cutovers) advance(ctx context.Context) bool {
 	return len(all) > 0
 }
 
-func waitingNote(text string) []private.MirrorNote { return []private.MirrorNote{{Text: text}} }
+func waitingNote(text string) []kctlmsg.MirrorNote { return []kctlmsg.MirrorNote{{Text: text}} }
 
 // round goes through the steps of one cut-over. It returns what the cut-over has to wait for, or
 // nothing if the copy has ended.
-func (c *cutovers) round(ctx context.Context, t mirror.Target) ([]private.MirrorNote, error) {
+func (c *cutovers) round(ctx context.Context, t mirror.Target) ([]kctlmsg.MirrorNote, error) {
 	readiness, source, err := c.checkReadiness(ctx, t)
 	if err != nil || len(readiness.Waiting) > 0 {
 		return readiness.Waiting, err
@@ -190,11 +190,11 @@ func sourceHasMore(t mirror.Target, source sourceListing) bool {
 }
 
 // rejectedTopics returns the topics of a cut-over that the last poll could not copy.
-func (c *cutovers) rejectedTopics(t mirror.Target) []private.MirrorNote {
+func (c *cutovers) rejectedTopics(t mirror.Target) []kctlmsg.MirrorNote {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	names := mirror.TopicNames(t.Topics)
-	return slices.DeleteFunc(slices.Clone(c.mu.rejected), func(n private.MirrorNote) bool {
+	return slices.DeleteFunc(slices.Clone(c.mu.rejected), func(n kctlmsg.MirrorNote) bool {
 		return !t.WholeMirror && !slices.Contains(names, n.Topic)
 	})
 }
@@ -296,7 +296,7 @@ func (c *cutovers) requestFreeze(ctx context.Context, limits []sizeLimit, askedA
 
 // endMirroring is step 5 of a cut-over. It checks the conditions once more on the same metadata image
 // that the command is built from, so the command fails if the mirror changes in between.
-func (c *cutovers) endMirroring(ctx context.Context, t mirror.Target) (waiting []private.MirrorNote, err error) {
+func (c *cutovers) endMirroring(ctx context.Context, t mirror.Target) (waiting []kctlmsg.MirrorNote, err error) {
 	observed, source, err := c.s.observeBothClusters(ctx, c.source, t)
 	if err != nil {
 		return nil, err

@@ -18,22 +18,22 @@ import (
 
 func TestCutoverWaitsForSourceAndSurvivesControllerChange(t *testing.T) {
 	r := newFixture(t).mirror()
-	r.source.WithState(func(st *linktest.State) {
+	r.source.WithState(func(st *mirrortest.State) {
 		st.Topics["t"].Partitions[0].Unstable = 1
-		st.Groups["g"] = &linktest.Group{Offsets: map[string]int64{"t": 1}, Subscription: []string{"t"}}
+		st.Groups["g"] = &mirrortest.Group{Offsets: map[string]int64{"t": 1}, Subscription: []string{"t"}}
 	})
-	r.change(private.ChangeMirrorRequest{Action: private.MirrorCutover})
+	r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover})
 	r.awaitWaiting("a transaction that started at offset 2 is still open on the source")
 	r.awaitWaiting("still has active members")
 
 	r.stop()
-	r.source.WithState(func(st *linktest.State) {
+	r.source.WithState(func(st *mirrortest.State) {
 		st.Topics["t"].Partitions[0].Unstable = 0
 		st.Topics["t"].Partitions[0].Write("d")
-		st.Groups["g"] = &linktest.Group{Offsets: map[string]int64{"t": 4}}
+		st.Groups["g"] = &mirrortest.Group{Offsets: map[string]int64{"t": 4}}
 	})
 	r.start()
-	r.awaitState(private.StateStopped)
+	r.awaitState(kctlmsg.StateStopped)
 	if ends := r.status().Topics[0].Ends; len(ends) != 1 || ends[0] != 4 || r.Offset("g", "t") != 4 {
 		t.Fatalf("the copy ended at %v with the group at %d, want 4 and 4", ends, r.Offset("g", "t"))
 	}
@@ -44,18 +44,18 @@ func TestCutoverWaitsForSourceAndSurvivesControllerChange(t *testing.T) {
 
 func TestCutoverWaitsForRecordsAboveTheHighWatermark(t *testing.T) {
 	r := newFixture(t).mirror()
-	linktest.Intercept(r.source, func(_ int32, resp *kmsg.OffsetForLeaderEpochResponse) {
+	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.OffsetForLeaderEpochResponse) {
 		resp.Topics[0].Partitions[0].EndOffset++
 	})
-	r.change(private.ChangeMirrorRequest{Action: private.MirrorCutover})
+	r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover})
 	r.awaitWaiting("are not fully replicated yet")
 }
 
 func TestCutoverTimesOutWithoutTheSource(t *testing.T) {
 	r := newFixture(t).mirror()
 	r.source.SetDown(true)
-	r.change(private.ChangeMirrorRequest{Action: private.MirrorCutover, TimeoutMs: 200})
-	r.awaitState(private.StateMirroring)
+	r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover, TimeoutMs: 200})
+	r.awaitState(kctlmsg.StateMirroring)
 	r.source.Write("t", 0, "d")
 	r.source.SetDown(false)
 	r.AwaitCopied("t", 0, 4)
@@ -64,9 +64,9 @@ func TestCutoverTimesOutWithoutTheSource(t *testing.T) {
 func TestFreezeWithoutPermissionIsRejectedImmediately(t *testing.T) {
 	r := newFixture(t).mirror()
 	r.deny(kmsg.ACLOperationAlterConfigs)
-	_, err := r.try(private.ChangeMirrorRequest{Action: private.MirrorCutover, Freeze: true})
+	_, err := r.try(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover, Freeze: true})
 	r.wantRejection(err, "needs AlterConfigs on topic t")
-	if state := r.status().State; state != private.StateMirroring {
+	if state := r.status().State; state != kctlmsg.StateMirroring {
 		t.Errorf("the mirror is %s", state)
 	}
 }
@@ -83,7 +83,7 @@ func TestCancelledFreezeRestoresTheSettingsOfTheSource(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newFixture(t)
-			r.source.WithState(func(st *linktest.State) {
+			r.source.WithState(func(st *mirrortest.State) {
 				st.Topics["t"].Settings = maps.Clone(c.settings)
 				if c.oldKafka {
 					delete(st.Versions, kmsg.IncrementalAlterConfigs)
@@ -91,7 +91,7 @@ func TestCancelledFreezeRestoresTheSettingsOfTheSource(t *testing.T) {
 				// Without a coordinator at the source, the cut-over stops in the step after the freeze.
 				st.AddTopic(metadata.OffsetsTopic, 1).Partitions[0].Leader = -1
 			})
-			r.mirror().change(private.ChangeMirrorRequest{Action: private.MirrorCutover, Freeze: true})
+			r.mirror().change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover, Freeze: true})
 			r.awaitWaiting("has no leader, so the groups stored in it cannot be listed")
 			frozen := maps.Clone(c.settings)
 			frozen[mirror.MaxMessageBytes] = mirror.FrozenBytes
@@ -100,7 +100,7 @@ func TestCancelledFreezeRestoresTheSettingsOfTheSource(t *testing.T) {
 				t.Error("the freeze was copied")
 			}
 
-			r.change(private.ChangeMirrorRequest{Action: private.MirrorCancel})
+			r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCancel})
 			r.awaitSourceSettings(c.settings)
 			testkit.Eventually(t, "the thaw to be recorded", func() bool { return !r.Target().Topics[0].Frozen })
 		})
@@ -109,10 +109,10 @@ func TestCancelledFreezeRestoresTheSettingsOfTheSource(t *testing.T) {
 
 func TestCutoverIncludesTopicAddedByConcurrentPoll(t *testing.T) {
 	r := newFixture(t).mirror()
-	before, _ := metadata.MirrorsOf(r.Quorum.Image()).Get(linktest.Mirror)
-	r.source.WithState(func(st *linktest.State) { st.AddTopic("new", 1).Partitions[0].Write("x") })
+	before, _ := metadata.MirrorsOf(r.Quorum.Image()).Get(mirrortest.Mirror)
+	r.source.WithState(func(st *mirrortest.State) { st.AddTopic("new", 1).Partitions[0].Write("x") })
 	r.AwaitCopied("new", 0, 1)
-	q := private.ChangeMirrorRequest{Name: linktest.Mirror, Action: private.MirrorCutover}
+	q := kctlmsg.ChangeMirrorRequest{Name: mirrortest.Mirror, Action: kctlmsg.MirrorCutover}
 	if resp, err := control.Cutover(r.service, t.Context(), q, before); err != nil || len(resp.Topics) != 2 {
 		t.Errorf("the cut-over covers %v: %v", resp.Topics, err)
 	}
@@ -120,15 +120,15 @@ func TestCutoverIncludesTopicAddedByConcurrentPoll(t *testing.T) {
 
 func TestHiddenTopicIsNotTreatedAsDeleted(t *testing.T) {
 	r := newFixture(t).mirror()
-	r.source.WithPartition("t", 0, func(p *linktest.Partition) { p.Truncate(1) })
+	r.source.WithPartition("t", 0, func(p *mirrortest.Partition) { p.Truncate(1) })
 	r.AwaitFailed("t", 0)
 	r.deny(kmsg.ACLOperationDescribe)
-	_, err := r.try(private.ChangeMirrorRequest{Action: private.MirrorRecover})
+	_, err := r.try(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorRecover})
 	r.wantRejection(err, "needs Describe")
 	if err := errors.Join(r.Cluster.DeleteTopics(t.Context(), []uuid.UUID{r.Target().Topics[0].ID})...); err != nil {
 		t.Fatal(err)
 	}
-	notes := r.change(private.ChangeMirrorRequest{Action: private.MirrorResume}).Notes
+	notes := r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorResume}).Notes
 	if !mentions(notes, "needs Describe") || len(r.Target().Topics) != 1 {
 		t.Errorf("the mirror has %d topics, and says %+v", len(r.Target().Topics), notes)
 	}
@@ -136,17 +136,17 @@ func TestHiddenTopicIsNotTreatedAsDeleted(t *testing.T) {
 
 func TestFreezeThatWasLiftedAtTheSourceIsNotReported(t *testing.T) {
 	r := newFixture(t).mirror()
-	r.change(private.ChangeMirrorRequest{Action: private.MirrorCutover, Freeze: true})
-	r.awaitState(private.StateStopped)
+	r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover, Freeze: true})
+	r.awaitState(kctlmsg.StateStopped)
 	r.stop()
 	warns := func() bool {
-		planned := r.change(private.ChangeMirrorRequest{Action: private.MirrorDelete, DryRun: true})
+		planned := r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorDelete, DryRun: true})
 		return mentions(planned.Notes, "frozen")
 	}
 	if !warns() {
 		t.Error("the deletion does not name the freeze")
 	}
-	r.source.WithState(func(st *linktest.State) { st.Topics["t"].Settings[mirror.MaxMessageBytes] = "5000" })
+	r.source.WithState(func(st *mirrortest.State) { st.Topics["t"].Settings[mirror.MaxMessageBytes] = "5000" })
 	testkit.Eventually(t, "the deletion to name no freeze", func() bool { return !warns() })
 	r.start()
 	testkit.Eventually(t, "the status to name no freeze", func() bool { return !r.status().Topics[0].Frozen })

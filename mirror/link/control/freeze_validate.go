@@ -45,13 +45,13 @@ func (s *source) validateFreeze(ctx context.Context, topics []mirror.SourceTopic
 
 // previewFreeze returns what the trial means for a new mirror: a missing permission, or a warning.
 func (s *source) previewFreeze(ctx context.Context, m *metadata.Mirror, topics []mirror.SourceTopic,
-) (missing, warnings []private.MirrorNote) {
+) (missing, warnings []kctlmsg.MirrorNote) {
 	const when = "for `kctl mirror cutover --freeze`, "
 	topics = slices.DeleteFunc(slices.Clone(topics), func(t mirror.SourceTopic) bool { return len(t.Epochs) == 0 })
 	switch r, err := s.validateFreeze(ctx, topics); {
 	case len(r) > 0 && r[r.First()] == mirror.NeedsAlterConfigs:
 		text := when + mirror.NeedsAlterConfigs + " on " + r.Topics() + " in the source cluster"
-		missing = append(missing, private.MirrorNote{Topic: r.First(), Text: text})
+		missing = append(missing, kctlmsg.MirrorNote{Topic: r.First(), Text: text})
 	case len(r) > 0:
 		warnings = append(warnings, warningf(when+"%s", r.Explain(m, topicNames(topics))))
 	case err != nil:
@@ -63,7 +63,7 @@ func (s *source) previewFreeze(ctx context.Context, m *metadata.Mirror, topics [
 // checkFreeze refuses a cut-over whose freeze fails the trial. It goes by the source's list, since
 // a dry run has not added the newest topics to m. A source that is only slow causes a note.
 func (s *source) checkFreeze(ctx context.Context, m *metadata.Mirror, patterns []string, found sourceListing,
-) ([]private.MirrorNote, error) {
+) ([]kctlmsg.MirrorNote, error) {
 	named, _ := mirror.NewFilter(patterns...) // mirror.ResolveTarget has validated them
 	topics := slices.DeleteFunc(slices.Clone(found.topics), func(t mirror.SourceTopic) bool {
 		mt, known := m.Topic(t.Name)

@@ -13,13 +13,13 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-var withFreeze = private.ChangeMirrorRequest{Action: private.MirrorCutover, Freeze: true}
+var withFreeze = kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover, Freeze: true}
 
 // protect adds the topic u, whose settings never change. The source answers each change with *code.
 func (r *fixture) protect(code *int16) {
-	var u *linktest.Topic
-	r.source.WithState(func(st *linktest.State) { u = st.AddTopic("u", 1) })
-	linktest.Intercept(r.source, func(_ int32, resp *kmsg.IncrementalAlterConfigsResponse) {
+	var u *mirrortest.Topic
+	r.source.WithState(func(st *mirrortest.State) { u = st.AddTopic("u", 1) })
+	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.IncrementalAlterConfigsResponse) {
 		clear(u.Settings)
 		for i := range resp.Resources {
 			if resp.Resources[i].ResourceName == "u" {
@@ -33,7 +33,7 @@ func TestPreviewDryRunAndCutoverAllValidateFreeze(t *testing.T) {
 	t.Parallel()
 	for want, prepare := range map[string]func(*fixture){
 		"does not allow clients to alter settings; stop the producers": func(r *fixture) {
-			r.source.WithState(func(st *linktest.State) {
+			r.source.WithState(func(st *mirrortest.State) {
 				delete(st.Versions, kmsg.IncrementalAlterConfigs)
 				delete(st.Versions, kmsg.AlterConfigs)
 			})
@@ -52,7 +52,7 @@ func TestPreviewDryRunAndCutoverAllValidateFreeze(t *testing.T) {
 				_, err := r.try(q)
 				r.wantRejection(err, want)
 			}
-			for _, req := range linktest.Requests[*kmsg.IncrementalAlterConfigsRequest](r.source) {
+			for _, req := range mirrortest.Requests[*kmsg.IncrementalAlterConfigsRequest](r.source) {
 				if !req.ValidateOnly {
 					t.Errorf("the trial has changed %+v", req.Resources)
 				}
@@ -69,9 +69,9 @@ func TestFreezeFailureOfOneTopicAbortsCutoverAndUnfreezes(t *testing.T) {
 			r.protect(&code)
 			r.mirror().stop()
 			r.change(q)
-			r.source.WithState(func(*linktest.State) { code = later })
+			r.source.WithState(func(*mirrortest.State) { code = later })
 			r.start()
-			r.awaitState(private.StateMirroring)
+			r.awaitState(kctlmsg.StateMirroring)
 			r.wantNotes(r.status().Waiting, want, "--freeze --topics t`")
 			r.awaitSourceSettings(nil)
 			if topics := r.Target().Topics; topics[0].Frozen || topics[1].Frozen {
@@ -80,9 +80,9 @@ func TestFreezeFailureOfOneTopicAbortsCutoverAndUnfreezes(t *testing.T) {
 
 			q.Topics = []string{"t"}
 			r.change(q)
-			testkit.Eventually(t, "t to stop", func() bool { return r.status().Topics[0].State == private.StateStopped })
-			r.change(private.ChangeMirrorRequest{Action: private.MirrorCutover})
-			r.awaitState(private.StateStopped)
+			testkit.Eventually(t, "t to stop", func() bool { return r.status().Topics[0].State == kctlmsg.StateStopped })
+			r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover})
+			r.awaitState(kctlmsg.StateStopped)
 			if topics := r.status().Topics; !topics[0].Frozen || topics[1].Frozen {
 				t.Errorf("after the advice, the status has %+v", topics)
 			}
@@ -93,11 +93,11 @@ func TestFreezeFailureOfOneTopicAbortsCutoverAndUnfreezes(t *testing.T) {
 func TestStatusReportsCurrentFreezeStateOfSource(t *testing.T) {
 	r := newFixture(t).mirror()
 	r.change(withFreeze)
-	r.awaitState(private.StateStopped)
+	r.awaitState(kctlmsg.StateStopped)
 	r.stop()
 	await := func(what string, frozen, unknown bool) {
 		testkit.Eventually(t, what, func() bool {
-			got := r.service.Status(t.Context(), private.MirrorsRequest{Partitions: true}).Mirrors[0].Topics[0]
+			got := r.service.Status(t.Context(), kctlmsg.MirrorsRequest{Partitions: true}).Mirrors[0].Topics[0]
 			return got.Frozen == frozen && got.FreezeUnknown == unknown
 		})
 	}
@@ -105,7 +105,7 @@ func TestStatusReportsCurrentFreezeStateOfSource(t *testing.T) {
 	r.source.SetDown(true)
 	await("an unknown freeze", true, true)
 	r.source.SetDown(false)
-	r.source.WithState(func(st *linktest.State) { delete(st.Topics["t"].Settings, mirror.MaxMessageBytes) })
+	r.source.WithState(func(st *mirrortest.State) { delete(st.Topics["t"].Settings, mirror.MaxMessageBytes) })
 	await("no freeze", false, false)
 	testkit.Eventually(t, "a repeated cut-over to notice", func() bool {
 		_, err := r.try(withFreeze)
@@ -115,25 +115,25 @@ func TestStatusReportsCurrentFreezeStateOfSource(t *testing.T) {
 
 func TestEndedMirrorRejectsFreezeAndWarnsOfFilterChange(t *testing.T) {
 	r, q := newFixture(t).mirror(), withFreeze
-	r.change(private.ChangeMirrorRequest{Action: private.MirrorCutover})
-	r.awaitState(private.StateStopped)
+	r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover})
+	r.awaitState(kctlmsg.StateStopped)
 	for _, q.DryRun = range []bool{true, false} {
 		_, err := r.try(q)
 		r.wantRejection(err, "t is not frozen")
 	}
-	q = private.ChangeMirrorRequest{Action: private.MirrorAlter, Settings: map[string]string{mirror.GroupsInclude: "g"}}
+	q = kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorAlter, Settings: map[string]string{mirror.GroupsInclude: "g"}}
 	r.wantNotes(r.change(q).Notes, "the new filters have no effect")
 }
 
 func TestSizeLimitOverwrittenByEarlierFreezeIsReportedUntilRestored(t *testing.T) {
 	r := newFixture(t)
 	setLimit := func(value string) {
-		r.source.WithState(func(st *linktest.State) { st.Topics["t"].Settings[mirror.MaxMessageBytes] = value })
+		r.source.WithState(func(st *mirrortest.State) { st.Topics["t"].Settings[mirror.MaxMessageBytes] = value })
 	}
 	await := func(what string, want bool) {
 		testkit.Eventually(t, what, func() bool {
 			list, err := r.service.FindMissing(t.Context(), "m", nil)
-			isLimit := func(m private.MissingItem) bool { return m.Kind == private.MissingSettings }
+			isLimit := func(m kctlmsg.MissingItem) bool { return m.Kind == kctlmsg.MissingSettings }
 			return err == nil && slices.ContainsFunc(list, isLimit) == want
 		})
 	}
@@ -143,7 +143,7 @@ func TestSizeLimitOverwrittenByEarlierFreezeIsReportedUntilRestored(t *testing.T
 	setLimit("5000000")
 	await("its end", false)
 	r.change(withFreeze)
-	r.awaitState(private.StateStopped)
+	r.awaitState(kctlmsg.StateStopped)
 	await("no entry for the mirror's own freeze", false)
-	r.wantNotes(r.change(private.ChangeMirrorRequest{Action: private.MirrorDelete}).Notes, "max.message.bytes=5000000")
+	r.wantNotes(r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorDelete}).Notes, "max.message.bytes=5000000")
 }

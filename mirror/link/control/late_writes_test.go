@@ -11,29 +11,29 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-var wholeCutover = private.ChangeMirrorRequest{Action: private.MirrorCutover}
+var wholeCutover = kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover}
 
 // newStoppedFixture has a mirror that still copies the topic u, and has ended the copy of t.
-func newStoppedFixture(t *testing.T, by private.MirrorAction) *fixture {
+func newStoppedFixture(t *testing.T, by kctlmsg.MirrorAction) *fixture {
 	r := newFixture(t)
-	r.source.WithState(func(st *linktest.State) { st.AddTopic("u", 1).Partitions[0].Write("a") })
-	r.mirror().change(private.ChangeMirrorRequest{Action: by, Topics: []string{"t"}})
-	testkit.Eventually(t, "the end of t's copy", func() bool { return r.status().Topics[0].State == private.StateStopped })
+	r.source.WithState(func(st *mirrortest.State) { st.AddTopic("u", 1).Partitions[0].Write("a") })
+	r.mirror().change(kctlmsg.ChangeMirrorRequest{Action: by, Topics: []string{"t"}})
+	testkit.Eventually(t, "the end of t's copy", func() bool { return r.status().Topics[0].State == kctlmsg.StateStopped })
 	return r
 }
 
 func (r *fixture) writeLate() {
-	r.source.WithState(func(st *linktest.State) { st.Topics["t"].Partitions[0].Write("d", "e") })
+	r.source.WithState(func(st *mirrortest.State) { st.Topics["t"].Partitions[0].Write("d", "e") })
 }
 
 func TestStoppedTopicWithLateRecordsIsNotCutOver(t *testing.T) {
 	t.Parallel()
-	for _, by := range []private.MirrorAction{private.MirrorFailover, private.MirrorCutover} {
+	for _, by := range []kctlmsg.MirrorAction{kctlmsg.MirrorFailover, kctlmsg.MirrorCutover} {
 		t.Run(string(by), func(t *testing.T) {
 			r := newStoppedFixture(t, by)
 			r.writeLate()
 			for _, topics := range [][]string{nil, {"t"}} {
-				_, err := r.try(private.ChangeMirrorRequest{Action: private.MirrorCutover, Topics: topics})
+				_, err := r.try(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover, Topics: topics})
 				r.wantRejection(err, "end offsets have advanced by 2")
 			}
 			testkit.Eventually(t, "two late records", func() bool { return r.status().Topics[0].LateRecords == 2 })
@@ -41,15 +41,15 @@ func TestStoppedTopicWithLateRecordsIsNotCutOver(t *testing.T) {
 				t.Fatal(err)
 			}
 			r.change(wholeCutover)
-			r.awaitState(private.StateStopped)
+			r.awaitState(kctlmsg.StateStopped)
 		})
 	}
 }
 
 // The source has become a copy of this cluster, and the broker that lists its topics is cut off.
 func TestReverseMirroredRecordsAreNotLateWritesDespiteStaleMetadata(t *testing.T) {
-	r := newStoppedFixture(t, private.MirrorCutover)
-	linktest.Intercept(r.source, func(_ int32, resp *kmsg.MetadataResponse) {
+	r := newStoppedFixture(t, kctlmsg.MirrorCutover)
+	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.MetadataResponse) {
 		for _, topic := range resp.Topics {
 			for i := range topic.Partitions {
 				topic.Partitions[i].LeaderEpoch = 0
@@ -57,36 +57,36 @@ func TestReverseMirroredRecordsAreNotLateWritesDespiteStaleMetadata(t *testing.T
 		}
 	})
 	local, _ := r.Quorum.Image().Topic("t")
-	r.source.WithPartition("t", 0, func(p *linktest.Partition) {
+	r.source.WithPartition("t", 0, func(p *mirrortest.Partition) {
 		p.Epoch = int32(local.Partitions[0].LeaderEpoch) + 1
 		p.Write("d", "e")
 	})
 	r.change(wholeCutover)
-	r.awaitState(private.StateStopped)
+	r.awaitState(kctlmsg.StateStopped)
 	if late := r.status().Topics[0].LateRecords; late != 0 {
 		t.Errorf("%d records are late", late)
 	}
 }
 
 func TestLateWritesToStoppedTopicBlockCutover(t *testing.T) {
-	r := newStoppedFixture(t, private.MirrorFailover)
-	r.source.WithState(func(st *linktest.State) { st.Topics["u"].Partitions[0].Unstable = 1 })
+	r := newStoppedFixture(t, kctlmsg.MirrorFailover)
+	r.source.WithState(func(st *mirrortest.State) { st.Topics["u"].Partitions[0].Unstable = 1 })
 	r.wantNotes(r.change(wholeCutover).Notes, "topic t was already failed over")
 	r.writeLate()
-	r.source.WithState(func(st *linktest.State) { st.Topics["u"].Partitions[0].Unstable = 0 })
+	r.source.WithState(func(st *mirrortest.State) { st.Topics["u"].Partitions[0].Unstable = 0 })
 	r.awaitWaiting("end offsets have advanced by 2")
 }
 
 func TestStoppedTopicThatWasReplacedOrDeletedIsNotCutOver(t *testing.T) {
-	r := newStoppedFixture(t, private.MirrorFailover)
-	r.source.WithState(func(st *linktest.State) { st.AddTopic("t", 1).Partitions[0].Write("x") })
+	r := newStoppedFixture(t, kctlmsg.MirrorFailover)
+	r.source.WithState(func(st *mirrortest.State) { st.AddTopic("t", 1).Partitions[0].Write("x") })
 	_, err := r.try(wholeCutover)
 	r.wantRejection(err, "deleted and recreated")
 	local, _ := r.Quorum.Image().Topic("t")
 	r.Propose(metadata.DeleteTopic{ID: local.ID})
 	_, err = r.try(wholeCutover)
 	r.wantRejection(err, "topic t is not mirrored")
-	r.change(private.ChangeMirrorRequest{Action: private.MirrorResume})
+	r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorResume})
 	r.change(wholeCutover)
-	r.awaitState(private.StateStopped)
+	r.awaitState(kctlmsg.StateStopped)
 }

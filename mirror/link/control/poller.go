@@ -35,7 +35,7 @@ type poller struct {
 	name   string
 	head   metadata.MirrorHeader // from the poller's start; only SourceID and Settings stay current
 	log    *slog.Logger
-	syncer *extras.Syncer
+	syncer *metasync.Syncer
 	source *source
 	stop   func()
 	// Only the main goroutine uses these. due is the time of the next refresh, which a user's wait
@@ -47,7 +47,7 @@ type poller struct {
 	// copying and thawing say how long the failure tracker keeps a reported failure. copying lasts
 	// while the mirror fetches, and thawing while the mirror still has to unblock writes at the
 	// source. Both end with the poller.
-	copying, unfreezing failing.Owner
+	copying, unfreezing taskhealth.Owner
 	// offsetsDue and offsetsCapped are written only by the second goroutine.
 	offsetsDue    atomic.Pointer[mirror.OffsetsDue]
 	offsetsCapped atomic.Bool
@@ -59,8 +59,8 @@ type poller struct {
 		wantedSince       time.Time // a user waits for a poll that begins after it
 		sourceError       string
 		groupsAccessError string
-		rejected, skipped []private.MirrorNote
-		waiting           []private.MirrorNote
+		rejected, skipped []kctlmsg.MirrorNote
+		waiting           []kctlmsg.MirrorNote
 		late              map[string]int64
 		lateTopics        []string
 		atSource          map[string]bool // the topics that the last poll found; nil before the first
@@ -78,8 +78,8 @@ func newPoller(s *Service, m *metadata.Mirror, stop func()) *poller {
 }
 
 func (p *poller) run(ctx context.Context) {
-	while := func(wanted func(*metadata.Mirror) bool) failing.Owner {
-		return failing.While(func() bool {
+	while := func(wanted func(*metadata.Mirror) bool) taskhealth.Owner {
+		return taskhealth.While(func() bool {
 			m, exists := p.currentMirror()
 			return ctx.Err() == nil && exists && wanted(m)
 		})
@@ -120,11 +120,11 @@ func (p *poller) run(ctx context.Context) {
 		}
 		switch {
 		case waits:
-			tick.Sleep(ctx.Done(), cutoverInterval)
+			timeutil.Sleep(ctx.Done(), cutoverInterval)
 		case adopting:
-			tick.Sleep(ctx.Done(), adoptionCheckInterval)
+			timeutil.Sleep(ctx.Done(), adoptionCheckInterval)
 		case m.State.IsFetching() || len(mirror.WatchedForLateWrites(m, p.s.o.Wall()))+len(mirror.TopicsToUnfreeze(m)) > 0:
-			tick.SleepOrWake(ctx.Done(), p.changed, time.Until(p.due))
+			timeutil.SleepOrWake(ctx.Done(), p.changed, time.Until(p.due))
 		default:
 			waitForWakeup(ctx, p.changed)
 			p.due = time.Time{}
@@ -138,12 +138,12 @@ func (p *poller) runWithoutSource(ctx context.Context, reason error) {
 	for m, exists := p.currentMirror(); exists && ctx.Err() == nil; m, exists = p.currentMirror() {
 		p.suspendCleanupOfFailed(ctx, m)
 		for _, t := range mirror.ActiveCutovers(p.s.o.Quorum.Image(), m) {
-			p.setWaiting([]private.MirrorNote{{Text: reason.Error()}})
+			p.setWaiting([]kctlmsg.MirrorNote{{Text: reason.Error()}})
 			if expired(t) {
 				p.abandonCutover(ctx, t, nil)
 			}
 		}
-		tick.SleepOrWake(ctx.Done(), p.changed, time.Second)
+		timeutil.SleepOrWake(ctx.Done(), p.changed, time.Second)
 	}
 }
 
@@ -166,7 +166,7 @@ func (p *poller) suspendCleanupOfFailed(ctx context.Context, m *metadata.Mirror)
 			return mirror.SyncIngestState(v.Image, t.Mirror), nil
 		})
 	}
-	p.reportOutcome("updating the state of its partitions", failing.Until(ctx), err)
+	p.reportOutcome("updating the state of its partitions", taskhealth.Until(ctx), err)
 	if err != nil && ctx.Err() == nil {
 		p.log.Warn("failed to suspend retention for failed mirror partitions; will retry", "err", err)
 	}
@@ -228,15 +228,15 @@ func (p *poller) wantPoll(since time.Time) (stale bool, version uint64) {
 	defer p.mu.Unlock()
 	if stale = p.mu.polledAt.Before(since); stale {
 		p.mu.wantedSince = since
-		tick.Wake(p.changed)
+		timeutil.Wake(p.changed)
 	}
 	return stale, p.mu.polledVersion
 }
 
 // rejectionNotes turns each reason why a topic cannot be copied into a sentence that names the topic.
-func rejectionNotes(rejected []private.MirrorNote) (notes []private.MirrorNote) {
+func rejectionNotes(rejected []kctlmsg.MirrorNote) (notes []kctlmsg.MirrorNote) {
 	for _, r := range rejected {
-		r.Kind, r.Text = private.NoteNotMirrored, fmt.Sprintf("topic %s cannot be copied: %s", r.Topic, r.Text)
+		r.Kind, r.Text = kctlmsg.NoteNotMirrored, fmt.Sprintf("topic %s cannot be copied: %s", r.Topic, r.Text)
 		notes = append(notes, r)
 	}
 	return notes
@@ -262,9 +262,9 @@ func (p *poller) recordPollResult(began time.Time, err error) {
 	}
 }
 
-func (p *poller) reportOutcome(what string, owner failing.Owner, err error) {
-	p.s.o.Failures.Report(failing.Task{
-		Kind: failing.Mirrors, Name: "mirror " + p.name + ", while " + what, Owner: owner, Grace: failing.FailoverGrace,
+func (p *poller) reportOutcome(what string, owner taskhealth.Owner, err error) {
+	p.s.o.Failures.Report(taskhealth.Task{
+		Kind: taskhealth.Mirrors, Name: "mirror " + p.name + ", while " + what, Owner: owner, Grace: taskhealth.FailoverGrace,
 	}, err)
 }
 
@@ -323,7 +323,7 @@ func (p *poller) noteLateTopics(m *metadata.Mirror, l sourceListing) {
 	p.mu.lateTopics = late
 }
 
-func (p *poller) setWaiting(notes []private.MirrorNote) {
+func (p *poller) setWaiting(notes []kctlmsg.MirrorNote) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.waiting = notes
@@ -344,7 +344,7 @@ func (p *poller) report(m *metadata.Mirror) *mirror.PollerReport {
 	if m.State.IsFetching() {
 		f.SourceError, f.Waiting = p.mu.sourceError, p.mu.waiting
 		if p.mu.groupsAccessError != "" && p.mu.sourceError == "" {
-			f.Extras.Skipped = append(f.Extras.Skipped, private.MirrorNote{Text: p.mu.groupsAccessError})
+			f.Extras.Skipped = append(f.Extras.Skipped, kctlmsg.MirrorNote{Text: p.mu.groupsAccessError})
 		}
 	}
 	p.pruneLateWritesLocked(m)

@@ -29,7 +29,7 @@ func (p *poller) syncGroupsAndAccess(ctx context.Context) {
 		capped := p.capsOffsets(ctx, m)
 		p.offsetsCapped.CompareAndSwap(false, capped)
 		bounded, cancel := context.WithTimeout(ctx, pollTimeout)
-		err := p.source.checkClusterID(remote.ClusterID(bounded, p.source.client))
+		err := p.source.checkClusterID(sourcecluster.ClusterID(bounded, p.source.client))
 		failures++
 		if err == nil {
 			if round%2 == 0 {
@@ -61,17 +61,17 @@ func (p *poller) capsOffsets(ctx context.Context, m *metadata.Mirror) bool {
 // awaitNextRound waits for half of the refresh interval, or until a round would end the wait of all
 // partitions whose offsets are due. failures counts the rounds that have failed in a row.
 func (p *poller) awaitNextRound(ctx context.Context, failures int) {
-	backoff := tick.Backoff{First: retryBackoff, Max: p.s.o.Config.Refresh / 2}
+	backoff := timeutil.Backoff{First: retryBackoff, Max: p.s.o.Config.Refresh / 2}
 	next := time.Now().Add(backoff.Max)
-	tick.Sleep(ctx.Done(), backoff.Delay(failures))
+	timeutil.Sleep(ctx.Done(), backoff.Delay(failures))
 	for looks := 0; ctx.Err() == nil && time.Now().Before(next); {
 		switch _, due, ready := p.observeDueOffsets(ctx); {
 		case !due:
-			tick.SleepOrWake(ctx.Done(), p.groupsChanged, time.Until(next))
+			timeutil.SleepOrWake(ctx.Done(), p.groupsChanged, time.Until(next))
 		case ready:
 			return
 		default:
-			tick.Sleep(ctx.Done(), min(backoff.Delay(looks), time.Until(next)))
+			timeutil.Sleep(ctx.Done(), min(backoff.Delay(looks), time.Until(next)))
 			looks++
 		}
 	}

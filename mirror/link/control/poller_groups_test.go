@@ -17,12 +17,12 @@ func TestOffsetSyncInterruptedByPauseDoesNotCount(t *testing.T) {
 	copied := func() bool { return !r.status().OffsetsDue }
 	testkit.Eventually(t, "the first round", copied)
 	var rounds atomic.Int64
-	undo := linktest.Intercept(r.source, func(int32, *kmsg.ListGroupsResponse) {
+	undo := mirrortest.Intercept(r.source, func(int32, *kmsg.ListGroupsResponse) {
 		if rounds.Add(1) > 1 && copied() {
 			t.Error("the offsets count as copied")
 		}
-		for _, action := range []private.MirrorAction{private.MirrorPause, private.MirrorResume} {
-			if _, err := r.try(private.ChangeMirrorRequest{Action: action, Topics: []string{"t"}}); err != nil {
+		for _, action := range []kctlmsg.MirrorAction{kctlmsg.MirrorPause, kctlmsg.MirrorResume} {
+			if _, err := r.try(kctlmsg.ChangeMirrorRequest{Action: action, Topics: []string{"t"}}); err != nil {
 				t.Error(err)
 			}
 		}

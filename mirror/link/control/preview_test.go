@@ -16,14 +16,14 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func (r *fixture) createWith(dryRun bool, settings map[string]string) (private.MirrorPlan, error) {
+func (r *fixture) createWith(dryRun bool, settings map[string]string) (kctlmsg.MirrorPlan, error) {
 	all := map[string]string{"bootstrap.servers": r.source.Address()}
 	maps.Copy(all, settings)
-	q := private.CreateMirrorRequest{Name: linktest.Mirror, Settings: all, DryRun: dryRun}
+	q := kctlmsg.CreateMirrorRequest{Name: mirrortest.Mirror, Settings: all, DryRun: dryRun}
 	return r.service.Create(r.t.Context(), q)
 }
 
-func (r *fixture) preview(settings map[string]string) private.MirrorPlan {
+func (r *fixture) preview(settings map[string]string) kctlmsg.MirrorPlan {
 	r.t.Helper()
 	plan, err := r.createWith(true, settings)
 	if err != nil {
@@ -32,7 +32,7 @@ func (r *fixture) preview(settings map[string]string) private.MirrorPlan {
 	return plan
 }
 
-func (r *fixture) wantNotes(notes []private.MirrorNote, texts ...string) {
+func (r *fixture) wantNotes(notes []kctlmsg.MirrorNote, texts ...string) {
 	r.t.Helper()
 	for _, text := range texts {
 		if text, absent := strings.CutPrefix(text, "!"); mentions(notes, text) == absent {
@@ -42,12 +42,12 @@ func (r *fixture) wantNotes(notes []private.MirrorNote, texts ...string) {
 }
 
 func (r *fixture) addLocalTopic(name string) {
-	replicas := [][]metadata.BrokerID{{linktest.BrokerID}}
+	replicas := [][]metadata.BrokerID{{mirrortest.BrokerID}}
 	r.Propose(metadata.CreateTopic{ID: uuid.UUID{0x77}, Name: name, Partitions: replicas})
 }
 
-func (r *fixture) alterSetting(name, value string) (private.ChangeMirrorResponse, error) {
-	return r.try(private.ChangeMirrorRequest{Action: private.MirrorAlter, Settings: map[string]string{name: value}})
+func (r *fixture) alterSetting(name, value string) (kctlmsg.ChangeMirrorResponse, error) {
+	return r.try(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorAlter, Settings: map[string]string{name: value}})
 }
 
 func TestRequestsWithEmptyFilterAreRejected(t *testing.T) {
@@ -65,15 +65,15 @@ func TestRequestsWithEmptyFilterAreRejected(t *testing.T) {
 	}
 	wantEmpty(r.alterSetting("topics.include", ""))
 	wantEmpty(r.alterSetting("groups.exclude", ""))
-	wantEmpty(r.try(private.ChangeMirrorRequest{Action: private.MirrorFailover, Topics: []string{}}))
+	wantEmpty(r.try(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorFailover, Topics: []string{}}))
 }
 
 func TestExclusionsThatMatchNothingAreReported(t *testing.T) {
 	r := newFixture(t)
-	r.source.WithState(func(st *linktest.State) {
+	r.source.WithState(func(st *mirrortest.State) {
 		st.AddTopic("pii-customers", 1)
 		st.Topics["t"].Settings["retention.ms"] = "-1"
-		st.Groups["g"] = &linktest.Group{}
+		st.Groups["g"] = &mirrortest.Group{}
 	})
 	r.wantNotes(r.preview(map[string]string{
 		"topics.exclude": "pii-*,pii-.*,__.*", "groups.exclude": "g,h", "acls.exclude": "a",
@@ -89,7 +89,7 @@ func TestExclusionsThatMatchNothingAreReported(t *testing.T) {
 
 func TestPreviewReportsSizeOfTieredTopicAsUnknown(t *testing.T) {
 	r := newFixture(t)
-	r.source.WithState(func(st *linktest.State) { st.Topics["t"].Settings["remote.storage.enable"] = "true" })
+	r.source.WithState(func(st *mirrortest.State) { st.Topics["t"].Settings["remote.storage.enable"] = "true" })
 	plan := r.preview(nil)
 	r.wantNotes(plan.Skipped, "its local segments alone use")
 	if plan.Topics[0].Bytes != -1 {
@@ -99,9 +99,9 @@ func TestPreviewReportsSizeOfTieredTopicAsUnknown(t *testing.T) {
 
 func TestPreviewRequestsSizesOnlyIfSourceSupportsDescribeLogDirs(t *testing.T) {
 	r := newFixture(t)
-	r.source.WithState(func(st *linktest.State) { delete(st.Versions, kmsg.DescribeLogDirs) })
+	r.source.WithState(func(st *mirrortest.State) { delete(st.Versions, kmsg.DescribeLogDirs) })
 	plan := r.preview(nil)
-	if sent := linktest.Requests[*kmsg.DescribeLogDirsRequest](r.source); len(sent) > 0 || plan.Topics[0].Bytes != -1 {
+	if sent := mirrortest.Requests[*kmsg.DescribeLogDirsRequest](r.source); len(sent) > 0 || plan.Topics[0].Bytes != -1 {
 		t.Errorf("%d requests, and the plan %+v", len(sent), plan)
 	}
 }
@@ -112,7 +112,7 @@ func TestPreviewComparesBrokerSettings(t *testing.T) {
 		0:                                    "offsets.retention.minutes=10080 in this cluster (43200",
 		kerr.ClusterAuthorizationFailed.Code: "were not compared with this cluster's: the mirror's user needs DescribeConfigs",
 	} {
-		linktest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
+		mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
 			if res := &resp.Resources[0]; res.ResourceType == kmsg.ConfigResourceTypeBroker {
 				res.ErrorCode = code
 				res.Configs = []kmsg.DescribeConfigsResponseResourceConfig{
@@ -126,7 +126,7 @@ func TestPreviewComparesBrokerSettings(t *testing.T) {
 
 func TestOnlyNewMirrorExcludesVendorBrokerTopics(t *testing.T) {
 	r := newFixture(t)
-	r.source.WithState(func(st *linktest.State) { st.AddTopic("_confluent-metrics", 1) })
+	r.source.WithState(func(st *mirrortest.State) { st.AddTopic("_confluent-metrics", 1) })
 	r.wantNotes(r.preview(nil).Skipped, "source's brokers: _confluent-metrics;", "!_redpanda")
 	if plan := r.preview(map[string]string{mirror.TopicsExclude: "__.*"}); len(plan.Topics) != 2 {
 		t.Errorf("after the advice, the plan has %+v", plan.Topics)
@@ -149,7 +149,7 @@ func TestPreviewReportsMissingFreezePermission(t *testing.T) {
 
 func TestExplicitlyIncludedTopicHiddenBySourceIsRejected(t *testing.T) {
 	r := newFixture(t)
-	r.source.WithState(func(st *linktest.State) {
+	r.source.WithState(func(st *mirrortest.State) {
 		st.AddTopic("a.b", 1).Denied = []kmsg.ACLOperation{kmsg.ACLOperationDescribe}
 		st.AddTopic("shop.karst-mirror-probe", 1).Denied = []kmsg.ACLOperation{kmsg.ACLOperationDescribe}
 	})
@@ -162,7 +162,7 @@ func TestExplicitlyIncludedTopicHiddenBySourceIsRejected(t *testing.T) {
 func TestTopicsHiddenByACLAreReported(t *testing.T) {
 	r := newFixture(t)
 	hide := func(name string, pattern kmsg.ACLResourcePatternType, topic string) {
-		r.source.WithState(func(st *linktest.State) {
+		r.source.WithState(func(st *mirrortest.State) {
 			st.AddTopic(topic, 1).Denied = []kmsg.ACLOperation{kmsg.ACLOperationDescribe}
 			st.ACLs = append(st.ACLs, kmsg.DescribeACLsResponseResource{
 				ResourceType: kmsg.ACLResourceTypeTopic, ResourceName: name, ResourcePatternType: pattern,
@@ -176,7 +176,7 @@ func TestTopicsHiddenByACLAreReported(t *testing.T) {
 	hide("hr-", kmsg.ACLResourcePatternTypePrefixed, "hr-karst-mirror-probe")
 	hide("of-another-user", kmsg.ACLResourcePatternTypeLiteral, "unrelated")
 	r.wantNotes(r.preview(nil).Skipped, "a topic named pay,", "begin with hr-,", "!a topic named of-another-user")
-	listed := func(settings map[string]string) (notes []private.MirrorNote) {
+	listed := func(settings map[string]string) (notes []kctlmsg.MirrorNote) {
 		for _, m := range r.preview(settings).Missing {
 			notes = append(notes, m.Note(""))
 		}
@@ -194,13 +194,13 @@ func TestTopicsHiddenByACLAreReported(t *testing.T) {
 	r.mirror()
 	hide("later", kmsg.ACLResourcePatternTypeLiteral, "later")
 	testkit.Eventually(t, "the warning in the status", func() bool {
-		return mentions(r.status().SkippedOfKind(private.NoteWarning), "a topic named later,")
+		return mentions(r.status().SkippedOfKind(kctlmsg.NoteWarning), "a topic named later,")
 	})
 }
 
 func TestPreviewWarnsThatUnreadableACLsMayHideTopics(t *testing.T) {
 	r := newFixture(t)
-	linktest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) {
+	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) {
 		resp.ErrorCode = kerr.ClusterAuthorizationFailed.Code
 	})
 	r.wantNotes(r.preview(nil).Skipped, "cannot determine whether an ACL hides")
@@ -210,47 +210,47 @@ func TestPreviewWarnsThatUnreadableACLsMayHideTopics(t *testing.T) {
 func TestSelectedTopicThatCannotBeMirroredFailsMirror(t *testing.T) {
 	r := newFixture(t).mirror()
 	r.addLocalTopic("u")
-	r.source.WithState(func(st *linktest.State) { st.AddTopic("u", 1) })
-	r.awaitState(private.StateFailed)
+	r.source.WithState(func(st *mirrortest.State) { st.AddTopic("u", 1) })
+	r.awaitState(kctlmsg.StateFailed)
 	if s := r.status(); s.LagRecords != -1 || len(s.NotMirrored()) != 1 || s.NotMirrored()[0].Topic != "u" {
 		t.Errorf("got the status %+v", s)
 	}
-	_, err := r.try(private.ChangeMirrorRequest{Action: private.MirrorCutover})
+	_, err := r.try(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover})
 	r.wantRejection(err, "topic u cannot be copied")
-	r.wantNotes(r.change(private.ChangeMirrorRequest{Action: private.MirrorFailover, DryRun: true}).Notes, "topic u")
+	r.wantNotes(r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorFailover, DryRun: true}).Notes, "topic u")
 	r.Propose(metadata.DeleteTopic{ID: uuid.UUID{0x77}})
-	r.awaitState(private.StateMirroring)
+	r.awaitState(kctlmsg.StateMirroring)
 }
 
 func TestTopicNotResumedAfterFailoverDrillFailsMirror(t *testing.T) {
 	r := newFixtureWith(t, map[string]string{"mirror.metadata.refresh.interval.ms": "3600000"}).mirror()
 	testkit.Eventually(t, "the only poll", func() bool { return r.status().PolledMs >= 0 })
-	r.change(private.ChangeMirrorRequest{Action: private.MirrorFailover, Topics: []string{"t"}})
+	r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorFailover, Topics: []string{"t"}})
 	local, _ := r.Quorum.Image().Topic("t")
 	r.Propose(metadata.DeleteTopic{ID: local.ID})
-	if s := r.status(); s.State != private.StateFailed || s.LagRecords != -1 {
+	if s := r.status(); s.State != kctlmsg.StateFailed || s.LagRecords != -1 {
 		t.Fatalf("the mirror is %s with a lag of %d", s.State, s.LagRecords)
 	}
 	r.wantNotes(r.status().NotMirrored(), "`kctl mirror resume m`")
-	r.change(private.ChangeMirrorRequest{Action: private.MirrorResume})
-	r.awaitState(private.StateMirroring)
+	r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorResume})
+	r.awaitState(kctlmsg.StateMirroring)
 }
 
 func TestTopicDeletedInBothClustersIsNotReportedMissing(t *testing.T) {
 	r := newFixture(t).mirror()
-	r.change(private.ChangeMirrorRequest{Action: private.MirrorFailover, Topics: []string{"t"}})
+	r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorFailover, Topics: []string{"t"}})
 	local, _ := r.Quorum.Image().Topic("t")
 	r.Propose(metadata.DeleteTopic{ID: local.ID})
-	r.awaitState(private.StateFailed)
-	r.source.WithState(func(st *linktest.State) { delete(st.Topics, "t") })
-	r.awaitState(private.StateMirroring)
+	r.awaitState(kctlmsg.StateFailed)
+	r.source.WithState(func(st *mirrortest.State) { delete(st.Topics, "t") })
+	r.awaitState(kctlmsg.StateMirroring)
 }
 
 func TestExcludedSchemasTopicIsReported(t *testing.T) {
 	r := newFixture(t)
 	without := map[string]string{"topics.exclude": "_schemas"}
 	r.wantNotes(r.preview(without).Skipped, "!source's schemas")
-	r.source.WithState(func(st *linktest.State) { st.AddTopic("_schemas", 1) })
+	r.source.WithState(func(st *mirrortest.State) { st.AddTopic("_schemas", 1) })
 	r.wantNotes(r.preview(nil).Skipped, "!source's schemas")
 	r.wantNotes(r.preview(without).Skipped, "only the source's registry can decode")
 
@@ -264,7 +264,7 @@ func TestExcludedSchemasTopicIsReported(t *testing.T) {
 		t.Fatal(err)
 	}
 	testkit.Eventually(t, "the note in the status", func() bool {
-		return len(r.status().SkippedOfKind(private.NoteOtherSchemas)) == 1
+		return len(r.status().SkippedOfKind(kctlmsg.NoteOtherSchemas)) == 1
 	})
 }
 
@@ -283,7 +283,7 @@ func TestExistingMirrorKeepsItsTokenURL(t *testing.T) {
 	if _, err := r.alterSetting("groups.include", "g"); err != nil {
 		t.Fatal(err)
 	}
-	r.wantNotes(r.status().SkippedOfKind(private.NoteTokenURL), "allowed.urls")
+	r.wantNotes(r.status().SkippedOfKind(kctlmsg.NoteTokenURL), "allowed.urls")
 	_, err := r.alterSetting(setting, "https://idp.invalid/new")
 	if err == nil || !strings.Contains(err.Error(), "allowed") {
 		t.Errorf("another URL: %v", err)

@@ -50,7 +50,7 @@ func (s *Service) connect(head metadata.MirrorHeader) (*source, error) {
 	if err != nil {
 		return nil, err
 	}
-	plain, err := dial.Open(s.o.Config.Key, head.Settings)
+	plain, err := clientauth.Open(s.o.Config.Key, head.Settings)
 	if err != nil {
 		return nil, err
 	}
@@ -59,10 +59,10 @@ func (s *Service) connect(head metadata.MirrorHeader) (*source, error) {
 		return nil, err
 	}
 	client, err := kgo.NewClient(append(opts,
-		kgo.ClientID(private.MirrorClientID), kgo.MaxVersions(nil), kgo.DisableClientMetrics(), kgo.RequestRetries(3),
-		kgo.SoftwareNameAndVersion("kctl", "mirror"), // a Karst source then offers private.MirrorOrigins
+		kgo.ClientID(kctlmsg.MirrorClientID), kgo.MaxVersions(nil), kgo.DisableClientMetrics(), kgo.RequestRetries(3),
+		kgo.SoftwareNameAndVersion("kctl", "mirror"), // a Karst source then offers kctlmsg.MirrorOrigins
 		kgo.MetadataMinAge(retryBackoff), kgo.RetryBackoffFn(func(int) time.Duration { return retryBackoff }),
-		dial.WarnTo(func(text string) { s.o.Logger.Warn(text, "source", plain[dial.Bootstrap]) }),
+		clientauth.WarnTo(func(text string) { s.o.Logger.Warn(text, "source", plain[clientauth.Bootstrap]) }),
 	)...)
 	return &source{client: client, address: plain["bootstrap.servers"], id: head.SourceID, settings: settings}, err
 }
@@ -89,7 +89,7 @@ func (l *sourceListing) topic(name string) (*mirror.SourceTopic, bool) {
 // Kafka reports from 2.3 on.
 func (s *source) listTopics(ctx context.Context, m *metadata.Mirror, checkPermissions bool,
 ) (l sourceListing, err error) {
-	listed, err := remote.ListTopics(ctx, s.client, checkPermissions)
+	listed, err := sourcecluster.ListTopics(ctx, s.client, checkPermissions)
 	if err := s.checkClusterID(listed.ClusterID, err); err != nil {
 		return l, err
 	}
@@ -129,11 +129,11 @@ func (s *source) checkClusterID(clusterID string, err error) error {
 // loadTopicSettings reads the named settings, or all settings if none is named, for each topic
 // whose settings have not been read yet. After an error, the remaining topics are unchanged.
 func (s *source) loadTopicSettings(ctx context.Context, topics []mirror.SourceTopic, names ...string) (err error) {
-	for part := range slices.Chunk(topics, remote.TopicsPerRequest) {
+	for part := range slices.Chunk(topics, sourcecluster.TopicsPerRequest) {
 		again := true
 		for try := 0; again && err == nil && try < newTopicTries; try++ {
 			if try > 0 {
-				tick.Sleep(ctx.Done(), retryBackoff)
+				timeutil.Sleep(ctx.Done(), retryBackoff)
 			}
 			again, err = s.readSettings(ctx, part, names)
 		}
@@ -155,7 +155,7 @@ func (s *source) readSettings(ctx context.Context, topics []mirror.SourceTopic, 
 ) (again bool, err error) {
 	isDone := func(t mirror.SourceTopic) bool { return t.Settings != nil || len(t.Epochs) == 0 }
 	asked := topicNames(slices.DeleteFunc(slices.Clone(topics), isDone))
-	read, err := remote.Settings(ctx, s.client, kmsg.ConfigResourceTypeTopic, asked, names...)
+	read, err := sourcecluster.Settings(ctx, s.client, kmsg.ConfigResourceTypeTopic, asked, names...)
 	if err != nil {
 		return false, fmt.Errorf("failed to read topic settings from %s: %w", s.address, err)
 	}
@@ -176,7 +176,7 @@ func (s *source) readSettings(ctx context.Context, topics []mirror.SourceTopic, 
 
 // checkAdvertised returns an error if the source advertises a broker at which this broker may not
 // use its own AWS credentials. Each login checks that too, but only once the mirror exists.
-func (s *Service) checkAdvertised(ctx context.Context, source *source, settings dial.Settings) error {
+func (s *Service) checkAdvertised(ctx context.Context, source *source, settings clientauth.Settings) error {
 	if !settings.UsesOwnAWSKeys() {
 		return nil
 	}

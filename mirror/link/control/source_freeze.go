@@ -37,10 +37,10 @@ func freezeLimits(topics []mirror.SourceTopic) (limits []sizeLimit) {
 // does so for topics that do not look frozen, because the freeze may not yet have reached the
 // broker that answered. It returns the topics that are no longer frozen, also with an error.
 func (s *source) unfreeze(ctx context.Context, topics []*metadata.MirrorTopic) (unfrozen []*metadata.MirrorTopic, _ error) {
-	if err := s.checkClusterID(remote.ClusterID(ctx, s.client)); err != nil {
+	if err := s.checkClusterID(sourcecluster.ClusterID(ctx, s.client)); err != nil {
 		return nil, err
 	}
-	read, err := remote.Topics(ctx, s.client, mirror.TopicNames(topics))
+	read, err := sourcecluster.Topics(ctx, s.client, mirror.TopicNames(topics))
 	if err != nil {
 		return nil, err
 	}
@@ -73,11 +73,11 @@ func (s *source) unfreeze(ctx context.Context, topics []*metadata.MirrorTopic) (
 func (s *source) frozenTopics(ctx context.Context, topics []string) map[string]bool {
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
-	if len(topics) == 0 || s.checkClusterID(remote.ClusterID(ctx, s.client)) != nil {
+	if len(topics) == 0 || s.checkClusterID(sourcecluster.ClusterID(ctx, s.client)) != nil {
 		return nil
 	}
 	// After an error, all are unknown.
-	read, _ := remote.Settings(ctx, s.client, kmsg.ConfigResourceTypeTopic, topics, mirror.MaxMessageBytes)
+	read, _ := sourcecluster.Settings(ctx, s.client, kmsg.ConfigResourceTypeTopic, topics, mirror.MaxMessageBytes)
 	shown := map[string]bool{}
 	for name, settings := range read {
 		if settings.IsPresent() {
@@ -111,11 +111,11 @@ func (s *source) setMaxMessageBytes(ctx context.Context, limits []sizeLimit, val
 	if len(limits) == 0 {
 		return nil, nil
 	}
-	versions, err := remote.ReadAPIVersions(ctx, s.client)
+	versions, err := sourcecluster.ReadAPIVersions(ctx, s.client)
 	if err != nil {
 		return nil, err
 	}
-	rejections, set, size := mirror.FreezeRejections{}, s.replaceSettings, remote.TopicsPerRequest
+	rejections, set, size := mirror.FreezeRejections{}, s.replaceSettings, sourcecluster.TopicsPerRequest
 	if versions.Supports(kmsg.IncrementalAlterConfigs) {
 		set = s.alterSettings
 	} else if !versions.Supports(kmsg.AlterConfigs) {
@@ -142,7 +142,7 @@ func (s *source) explainDenials(ctx context.Context, rejections mirror.FreezeRej
 	if len(rejections) == 0 {
 		return
 	}
-	listed, _ := remote.ListTopics(ctx, s.client, true) // without it, the permission is the best guess
+	listed, _ := sourcecluster.ListTopics(ctx, s.client, true) // without it, the permission is the best guess
 	for _, t := range listed.Topics {
 		if t.AlterConfigsAllowed && rejections[t.Name] == mirror.NeedsAlterConfigs {
 			rejections[t.Name] = "the source does not allow changing these settings, regardless of permissions"

@@ -26,7 +26,7 @@ const probeSuffix = "karst-mirror-probe"
 
 // deniedTopics returns those of the names that the mirror's user may not describe.
 func (s *source) deniedTopics(ctx context.Context, names []string) ([]string, error) {
-	topics, err := remote.Topics(ctx, s.client, names)
+	topics, err := sourcecluster.Topics(ctx, s.client, names)
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(topics)), func(name string) bool {
 		return !errors.Is(topics[name].Err(), kerr.TopicAuthorizationFailed)
 	}), err
@@ -52,7 +52,7 @@ func (s *source) unlistedTopics(ctx context.Context, m *metadata.Mirror, l sourc
 	}
 	slices.Sort(asked)
 	asked = slices.DeleteFunc(slices.Compact(asked), func(name string) bool { return !s.settings.Selects(name) })
-	read, err := remote.Topics(ctx, s.client, asked)
+	read, err := sourcecluster.Topics(ctx, s.client, asked)
 	for _, name := range asked {
 		switch t := read[name]; {
 		case t.IsPresent():
@@ -68,7 +68,7 @@ func (s *source) unlistedTopics(ctx context.Context, m *metadata.Mirror, l sourc
 
 // hiddenTopicWarnings warns of each pattern in topics.include that may match topics which the
 // source hides.
-func (s *source) hiddenTopicWarnings(ctx context.Context, include string) (notes []private.MirrorNote) {
+func (s *source) hiddenTopicWarnings(ctx context.Context, include string) (notes []kctlmsg.MirrorNote) {
 	for _, p := range mirror.SplitPatterns(include) {
 		prefix, isPattern := fixedPrefix(p)
 		if !isPattern {
@@ -104,10 +104,10 @@ var errACLsDenied = errors.New("the mirror's user needs Describe on the source c
 
 // aclWarnings returns the result of hiddenTopics as notes.
 func (s *source) aclWarnings(ctx context.Context, m *metadata.Mirror, l sourceListing,
-) (notes []private.MirrorNote, _ error) {
+) (notes []kctlmsg.MirrorNote, _ error) {
 	hidden, err := s.hiddenTopics(ctx, m, l)
 	for _, h := range hidden {
-		notes = append(notes, h.MissingEntry().Note(private.NoteWarning))
+		notes = append(notes, h.MissingEntry().Note(kctlmsg.NoteWarning))
 	}
 	return notes, err
 }
@@ -123,7 +123,7 @@ func (s *source) hiddenTopics(ctx context.Context, m *metadata.Mirror, l sourceL
 	if len(patterns) == 0 { // unlistedTopics finds them all
 		return nil, nil
 	}
-	read := remote.ACLs(ctx, s.client)
+	read := sourcecluster.ACLs(ctx, s.client)
 	acls, err := mirror.FilterACLs(read.Value()), read.Err()
 	switch {
 	case errors.Is(err, kerr.SecurityDisabled), errors.Is(err, kerr.UnsupportedVersion):

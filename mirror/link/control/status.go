@@ -20,10 +20,10 @@ const reportTimeout = 3 * time.Second
 
 // Status returns the status of the mirror that q names, or of all mirrors, with Address left empty.
 // It works without a controller. For an unknown name it returns an empty list.
-func (s *Service) Status(ctx context.Context, q private.MirrorsRequest) private.Mirrors {
+func (s *Service) Status(ctx context.Context, q kctlmsg.MirrorsRequest) kctlmsg.Mirrors {
 	im := s.o.Quorum.Image()
 	options := mirror.StatusOptions{Delay: s.deleteDelay(), Partitions: q.Partitions}
-	resp := private.Mirrors{Mirrors: []private.Mirror{}}
+	resp := kctlmsg.Mirrors{Mirrors: []kctlmsg.Mirror{}}
 	for m := range metadata.MirrorsOf(im).All() {
 		if q.Name != "" && q.Name != m.Name {
 			continue
@@ -34,9 +34,9 @@ func (s *Service) Status(ctx context.Context, q private.MirrorsRequest) private.
 		if q.Partitions {
 			s.checkFreezes(ctx, m, &status)
 		}
-		status.Settings = dial.Settings(m.Settings).Redacted()
+		status.Settings = clientauth.Settings(m.Settings).Redacted()
 		if err := s.checkTokenURL(m.Settings); err != nil {
-			status.Skipped = append(status.Skipped, private.MirrorNote{Kind: private.NoteTokenURL, Text: err.Error()})
+			status.Skipped = append(status.Skipped, kctlmsg.MirrorNote{Kind: kctlmsg.NoteTokenURL, Text: err.Error()})
 		}
 		resp.Mirrors, resp.Unreachable = append(resp.Mirrors, status), append(resp.Unreachable, unreached...)
 	}
@@ -47,7 +47,7 @@ func (s *Service) Status(ctx context.Context, q private.MirrorsRequest) private.
 
 // checkFreezes makes a status say which freezes the source shows now. The metadata has only those
 // that were attempted, and anybody may have lifted them since.
-func (s *Service) checkFreezes(ctx context.Context, m *metadata.Mirror, status *private.Mirror) {
+func (s *Service) checkFreezes(ctx context.Context, m *metadata.Mirror, status *kctlmsg.Mirror) {
 	attempted := slices.DeleteFunc(slices.Collect(m.Topics()), func(mt *metadata.MirrorTopic) bool { return !mt.Frozen })
 	if len(attempted) == 0 {
 		return
@@ -92,7 +92,7 @@ func (s *Service) gather(ctx context.Context, im *metadata.Image, m *metadata.Mi
 	calls.Wait()
 	g = mirror.BrokerReports{
 		Progress: mirror.ProgressMap{}, Synced: map[mirror.TopicPartition]int64{},
-		OpenTxns: map[mirror.TopicPartition][]private.OpenTxn{},
+		OpenTxns: map[mirror.TopicPartition][]kctlmsg.OpenTxn{},
 	}
 	for i, a := range responses {
 		if a == nil && !brokers[i].Fenced {
@@ -199,7 +199,7 @@ func addProgress(g *mirror.BrokerReports, p *wire.PbMirrorProgress) {
 		KeysUnchecked: p.GetKeysUnchecked(),
 	}
 	for _, t := range p.GetOpenTxns() {
-		g.OpenTxns[at] = append(g.OpenTxns[at], private.OpenTxn{
+		g.OpenTxns[at] = append(g.OpenTxns[at], kctlmsg.OpenTxn{
 			Topic: at.Topic, Partition: at.Partition, ProducerID: t.GetProducerId(), Epoch: int16(t.GetEpoch()),
 			Start: t.GetStart(),
 		})
@@ -207,7 +207,7 @@ func addProgress(g *mirror.BrokerReports, p *wire.PbMirrorProgress) {
 }
 
 func pollerReportToProto(f *mirror.PollerReport) *wire.PbMirrorFindings {
-	notes := func(list []private.MirrorNote) (out []*wire.PbMirrorNote) {
+	notes := func(list []kctlmsg.MirrorNote) (out []*wire.PbMirrorNote) {
 		for _, n := range list {
 			out = append(out, &wire.PbMirrorNote{Topic: n.Topic, Group: n.Group, Text: n.Text, Kind: n.Kind})
 		}
@@ -223,17 +223,17 @@ func pollerReportToProto(f *mirror.PollerReport) *wire.PbMirrorFindings {
 }
 
 func pollerReportFromProto(f *wire.PbMirrorFindings) *mirror.PollerReport {
-	notes := func(list []*wire.PbMirrorNote) (out []private.MirrorNote) {
+	notes := func(list []*wire.PbMirrorNote) (out []kctlmsg.MirrorNote) {
 		for _, n := range list {
 			out = append(out,
-				private.MirrorNote{Topic: n.GetTopic(), Group: n.GetGroup(), Text: n.GetText(), Kind: n.GetKind()})
+				kctlmsg.MirrorNote{Topic: n.GetTopic(), Group: n.GetGroup(), Text: n.GetText(), Kind: n.GetKind()})
 		}
 		return out
 	}
 	return &mirror.PollerReport{
 		SourceError: f.GetSourceError(), PolledMs: f.GetPolledMs(), Waiting: notes(f.GetWaiting()), LateWrites: f.GetLate(),
 		OffsetsDue: f.GetOffsetsDue(), OffsetsCapped: f.GetOffsetsCut(),
-		Extras: private.MirrorMetadata{
+		Extras: kctlmsg.MirrorMetadata{
 			Groups: int(f.GetGroups()), ACLs: int(f.GetAcls()), Quotas: int(f.GetQuotas()),
 			UsersToCreate: f.GetUsersToCreate(), Skipped: notes(f.GetSkipped()), MissingPermissions: notes(f.GetMissingRights()),
 		},

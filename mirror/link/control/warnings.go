@@ -23,13 +23,13 @@ import (
 // expects. None of this refuses a request, because each can be meant. A check that cannot run gives
 // a warning too, so that a preview without warnings has made all checks.
 
-func warningf(format string, args ...any) private.MirrorNote {
-	return private.MirrorNote{Kind: private.NoteWarning, Text: fmt.Sprintf(format, args...)}
+func warningf(format string, args ...any) kctlmsg.MirrorNote {
+	return kctlmsg.MirrorNote{Kind: kctlmsg.NoteWarning, Text: fmt.Sprintf(format, args...)}
 }
 
 // previewWarnings returns the warnings about a new mirror.
 func (s *Service) previewWarnings(ctx context.Context, source *source, m *metadata.Mirror, found sourceListing,
-) []private.MirrorNote {
+) []kctlmsg.MirrorNote {
 	notes := slices.Concat(s.filterWarnings(ctx, source, m, found, m.Settings),
 		source.hiddenTopicWarnings(ctx, cmp.Or(m.Settings[mirror.TopicsInclude], ".*")))
 	hidden, err := source.aclWarnings(ctx, m, found)
@@ -51,7 +51,7 @@ func (s *Service) previewWarnings(ctx context.Context, source *source, m *metada
 // mirror would then copy what it was meant to keep out.
 func (s *Service) filterWarnings(ctx context.Context, source *source, m *metadata.Mirror, found sourceListing,
 	given map[string]string,
-) []private.MirrorNote {
+) []kctlmsg.MirrorNote {
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
 	notes := mirror.Observed{View: s.o.Cluster.View(), Others: found.others}.SchemaNotes()
@@ -86,12 +86,12 @@ func (s *Service) filterWarnings(ctx context.Context, source *source, m *metadat
 }
 
 func (s *source) groupNames(ctx context.Context) ([]string, error) {
-	groups, err := remote.ListGroups(ctx, s.client)
+	groups, err := sourcecluster.ListGroups(ctx, s.client)
 	return slices.Collect(maps.Keys(groups)), err
 }
 
 func (s *source) aclResourceNames(ctx context.Context) (names []string, _ error) {
-	acls := remote.ACLs(ctx, s.client)
+	acls := sourcecluster.ACLs(ctx, s.client)
 	for _, b := range mirror.FilterACLs(acls.Value()) {
 		names = append(names, b.Name)
 	}
@@ -101,7 +101,7 @@ func (s *source) aclResourceNames(ctx context.Context) (names []string, _ error)
 // topicSettingNames returns the names of the settings that the first few of the topics have. The
 // source shows its defaults too, so those are the names that any topic has.
 func (s *source) topicSettingNames(ctx context.Context, topics []mirror.SourceTopic) (names []string, _ error) {
-	some := slices.Clone(topics[:min(len(topics), remote.TopicsPerRequest)])
+	some := slices.Clone(topics[:min(len(topics), sourcecluster.TopicsPerRequest)])
 	err := s.loadTopicSettings(ctx, some)
 	for _, t := range some {
 		names = slices.AppendSeq(names, maps.Keys(t.Settings))
@@ -112,7 +112,7 @@ func (s *source) topicSettingNames(ctx context.Context, topics []mirror.SourceTo
 // brokerSettings returns the settings of one of the source's brokers.
 func (s *source) brokerSettings(ctx context.Context, broker int32) (map[string]mirror.SourceSetting, error) {
 	name := strconv.Itoa(int(broker))
-	read, err := remote.Settings(ctx, s.client, kmsg.ConfigResourceTypeBroker, []string{name})
+	read, err := sourcecluster.Settings(ctx, s.client, kmsg.ConfigResourceTypeBroker, []string{name})
 	if err = cmp.Or(err, read[name].Err()); errors.Is(err, kerr.ClusterAuthorizationFailed) {
 		return nil, errors.New("the mirror's user needs DescribeConfigs on the source cluster")
 	}
@@ -128,7 +128,7 @@ func isTiered(t mirror.SourceTopic) bool {
 
 // tieredNotes says for each tiered topic why its size is unknown. sizes are those on the source's
 // disks.
-func tieredNotes(topics []mirror.SourceTopic, sizes map[mirror.TopicPartition]int64) (notes []private.MirrorNote) {
+func tieredNotes(topics []mirror.SourceTopic, sizes map[mirror.TopicPartition]int64) (notes []kctlmsg.MirrorNote) {
 	for _, t := range topics {
 		if !isTiered(t) {
 			continue

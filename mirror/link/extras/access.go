@@ -1,4 +1,4 @@
-package extras
+package metasync
 
 import (
 	"cmp"
@@ -44,7 +44,7 @@ func (c *Syncer) SyncAccess(ctx context.Context, source *kgo.Client) error {
 	isForGroups := func(b acl.Binding) bool { return b.Type == acl.Group }
 	if mirror.NarrowsAccess(m.Settings) && slices.ContainsFunc(mirror.FilterACLs(r.ACLs.Value()), isForGroups) {
 		topics := setOf(mirror.TopicNames(slices.Collect(m.Topics())))
-		groups := remote.NewGroupQuery(m.Settings, settings, topics).Read(ctx, source)
+		groups := sourcecluster.NewGroupQuery(m.Settings, settings, topics).Read(ctx, source)
 		r.groups, r.err = groups.IDsWithOffsets(), cmp.Or(r.err, groups.Err)
 	}
 	for range maxConflictTries {
@@ -54,7 +54,7 @@ func (c *Syncer) SyncAccess(ctx context.Context, source *kgo.Client) error {
 	}
 	if err = cmp.Or(err, r.err); err != nil {
 		report := *c.access.Load()
-		report.Skipped = []private.MirrorNote{notef("ACLs and quotas may be out of date: %s.", err)}
+		report.Skipped = []kctlmsg.MirrorNote{notef("ACLs and quotas may be out of date: %s.", err)}
 		c.access.Store(&report)
 	}
 	return err
@@ -94,10 +94,10 @@ func (s *Service) planAccess(r sourceSecurity, scope mirror.AccessScope, m *meta
 // previewAccess reports what a new mirror would do with ACLs, quotas and users.
 func (s *Service) previewAccess(ctx context.Context, source *kgo.Client, values map[string]string, topics []string,
 	groups []string,
-) (private.MirrorMetadata, error) {
+) (kctlmsg.MirrorMetadata, error) {
 	r := s.readSourceSecurity(ctx, source, values)
 	r.groups = groups
-	id, err := remote.ClusterID(ctx, source)
+	id, err := sourcecluster.ClusterID(ctx, source)
 	if err != nil {
 		r.err = cmp.Or(r.err, fmt.Errorf("failed to read the source cluster ID: %w", err))
 	}
@@ -141,8 +141,8 @@ func (c *Syncer) logToAudit(change metadata.AlterSecurity, err error) {
 	}
 }
 
-func (s *Service) aclAndQuotaReport(r sourceSecurity, plan mirror.AccessPlan) private.MirrorMetadata {
-	e := private.MirrorMetadata{
+func (s *Service) aclAndQuotaReport(r sourceSecurity, plan mirror.AccessPlan) kctlmsg.MirrorMetadata {
+	e := kctlmsg.MirrorMetadata{
 		ACLs: plan.ACLs, Quotas: plan.Quotas, UsersToCreate: slices.DeleteFunc(plan.Users, s.o.HasUser),
 		MissingPermissions: r.missing,
 	}
@@ -160,7 +160,7 @@ type sourceSecurity struct {
 	mirror.SourceAccess
 	groups []string // see mirror.AccessScope
 	// missing has a note for each permission that the mirror's user lacks at the source.
-	missing []private.MirrorNote
+	missing []kctlmsg.MirrorNote
 	skipped []string
 	err     error // the first error other than a missing permission
 }
@@ -170,7 +170,7 @@ type sourceSecurity struct {
 func (s *Service) readSourceSecurity(ctx context.Context, source *kgo.Client, settings map[string]string,
 ) (r sourceSecurity) {
 	origins, err := mirror.ReadRulesWithOrigins(func() (mirror.Origins, error) {
-		origins, err := remote.Origins(ctx, source, mirror.OriginsRequest(s.o.Image()))
+		origins, err := sourcecluster.Origins(ctx, source, mirror.OriginsRequest(s.o.Image()))
 		return origins, err
 	}, func() { r = readRules(ctx, source, settings) })
 	if err != nil {
@@ -183,9 +183,9 @@ func (s *Service) readSourceSecurity(ctx context.Context, source *kgo.Client, se
 func readRules(ctx context.Context, source *kgo.Client, settings map[string]string) (r sourceSecurity) {
 	r.ACLs = mirror.Present[[]metadata.SecurityRecord](nil) // if all are excluded, the source has none that count
 	if settings[mirror.ACLsExclude] != ".*" {
-		r.ACLs = remote.ACLs(ctx, source)
+		r.ACLs = sourcecluster.ACLs(ctx, source)
 	}
-	r.Quotas, r.skipped = remote.Quotas(ctx, source)
+	r.Quotas, r.skipped = sourcecluster.Quotas(ctx, source)
 	if errors.Is(r.Quotas.Err(), kerr.UnsupportedVersion) {
 		r.skipped = append(r.skipped, "Quotas are not copied, because the source does not support listing them.")
 	}
@@ -197,7 +197,7 @@ func readRules(ctx context.Context, source *kgo.Client, settings map[string]stri
 
 // noteError stores why something is unknown, if it is. denied is the note about a missing
 // permission. A feature that the source lacks or has disabled is no error.
-func (r *sourceSecurity) noteError(what string, err error, denied private.MirrorNote) {
+func (r *sourceSecurity) noteError(what string, err error, denied kctlmsg.MirrorNote) {
 	switch {
 	case err == nil, errors.Is(err, kerr.SecurityDisabled), errors.Is(err, kerr.UnsupportedVersion):
 	case errors.Is(err, kerr.ClusterAuthorizationFailed):

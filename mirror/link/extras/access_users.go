@@ -1,4 +1,4 @@
-package extras
+package metasync
 
 import (
 	"context"
@@ -38,10 +38,10 @@ func (c *Syncer) ListUsers(ctx context.Context, source *kgo.Client) {
 
 // usersReport names the source's users that do not exist here. For a mirror that has adopted
 // topics, it also names the users that exist only here, because the source may have deleted them.
-func (s *Service) usersReport(ctx context.Context, source *kgo.Client, adopted bool) (e private.MirrorMetadata) {
+func (s *Service) usersReport(ctx context.Context, source *kgo.Client, adopted bool) (e kctlmsg.MirrorMetadata) {
 	ctx, cancel := context.WithTimeout(ctx, usersTimeout)
 	defer cancel()
-	read := remote.Users(ctx, source)
+	read := sourcecluster.Users(ctx, source)
 	users, err := read.Value(), read.Err()
 	switch {
 	case errors.Is(err, kerr.ClusterAuthorizationFailed):
@@ -58,7 +58,7 @@ func (s *Service) usersReport(ctx context.Context, source *kgo.Client, adopted b
 				n := notef("User %.200q exists only in this cluster, and can still authenticate; if the user was "+
 					"deleted from the source, run %s against this cluster.",
 					name, humanize.Command("`kctl user delete %s`", name))
-				n.Kind = private.NoteWarning
+				n.Kind = kctlmsg.NoteWarning
 				e.Skipped = append(e.Skipped, n)
 			}
 		}
@@ -68,7 +68,7 @@ func (s *Service) usersReport(ctx context.Context, source *kgo.Client, adopted b
 }
 
 // withUsers adds the report on the source's SCRAM users to the report on its ACLs and quotas.
-func withUsers(access, users private.MirrorMetadata) private.MirrorMetadata {
+func withUsers(access, users kctlmsg.MirrorMetadata) kctlmsg.MirrorMetadata {
 	all := slices.Concat(access.UsersToCreate, users.UsersToCreate)
 	slices.Sort(all)
 	access.UsersToCreate = slices.Compact(all)

@@ -1,4 +1,4 @@
-package extras_test
+package metasync_test
 
 import (
 	"slices"
@@ -12,14 +12,14 @@ import (
 )
 
 func (r fixture) requestsForUsers() []*kmsg.DescribeUserSCRAMCredentialsRequest {
-	return linktest.Requests[*kmsg.DescribeUserSCRAMCredentialsRequest](r.source)
+	return mirrortest.Requests[*kmsg.DescribeUserSCRAMCredentialsRequest](r.source)
 }
 
 func TestUsersAreListedOnlyWithPermissionAndNeverWithNullList(t *testing.T) {
 	r := newFixture(t, map[string]string{mirror.ACLsExclude: ".*"})
-	r.source.WithState(func(st *linktest.State) { st.Users = []string{"carol"} })
+	r.source.WithState(func(st *mirrortest.State) { st.Users = []string{"carol"} })
 	reject := func(why *kerr.Error) {
-		linktest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) { resp.ErrorCode = why.Code })
+		mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) { resp.ErrorCode = why.Code })
 	}
 	reject(kerr.ClusterAuthorizationFailed)
 	r.syncer.ListUsers(t.Context(), r.client)
@@ -43,8 +43,8 @@ func TestUsersAreListedOnlyWithPermissionAndNeverWithNullList(t *testing.T) {
 func TestCutoverNeedsNoPermissionOnTheCluster(t *testing.T) {
 	r := newFixture(t, nil)
 	rejected := kerr.ClusterAuthorizationFailed.Code
-	linktest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) { resp.ErrorCode = rejected })
-	linktest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeClientQuotasResponse) { resp.ErrorCode = rejected })
+	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) { resp.ErrorCode = rejected })
+	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeClientQuotasResponse) { resp.ErrorCode = rejected })
 	r.wantFinish()
 	r.wantNotes(r.syncer.Report().MissingPermissions, "ACLs are not copied", "Quotas are not copied")
 	if asked := r.requestsForUsers(); len(asked) > 0 {

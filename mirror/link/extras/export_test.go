@@ -1,4 +1,4 @@
-package extras
+package metasync
 
 // CommitCopiedOffsets handles a MirrorOffsets request as the group coordinator does.
 var CommitCopiedOffsets = (*Service).commitCopiedOffsets

@@ -1,4 +1,4 @@
-package extras_test
+package metasync_test
 
 import (
 	"context"
@@ -17,7 +17,7 @@ import (
 
 // editedCoordinator is a group coordinator on another broker, whose results are edited in transit.
 type editedCoordinator struct {
-	service *extras.Service
+	service *metasync.Service
 	edit    func(*wire.PbGroupCopied)
 }
 
@@ -26,7 +26,7 @@ func (c editedCoordinator) Call(ctx context.Context, _ metadata.BrokerID, req km
 	if err := proto.Unmarshal(req.AppendTo(nil), &q); err != nil {
 		return nil, err
 	}
-	a := extras.CommitCopiedOffsets(c.service, ctx, &q)
+	a := metasync.CommitCopiedOffsets(c.service, ctx, &q)
 	for _, g := range a.Groups {
 		c.edit(g)
 	}
@@ -42,13 +42,13 @@ func TestGroupThatIsAheadIsRecognizedByCauseOrByText(t *testing.T) {
 	} {
 		t.Run(reason, func(t *testing.T) {
 			r := newFixture(t, nil)
-			r.setGroup("g", linktest.Group{Offsets: at(2)})
+			r.setGroup("g", mirrortest.Group{Offsets: at(2)})
 			r.wantOffset("g", 2)
 			r.commitLocally("g", 5, -1, time.Now())
-			r.syncer = extras.New(extras.Options{
-				ID: linktest.BrokerID + 1, Image: r.Quorum.Image, View: r.Cluster.View,
+			r.syncer = metasync.New(metasync.Options{
+				ID: mirrortest.BrokerID + 1, Image: r.Quorum.Image, View: r.Cluster.View,
 				Link: editedCoordinator{r.MetaSync, edit},
-			}).NewSyncer(linktest.Mirror)
+			}).NewSyncer(mirrortest.Mirror)
 			r.must(r.syncer.SyncGroups(t.Context(), r.client))
 			r.wantFinish(reason)
 		})

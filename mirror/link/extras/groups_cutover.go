@@ -1,4 +1,4 @@
-package extras
+package metasync
 
 import (
 	"context"
@@ -16,21 +16,21 @@ import (
 // groups that have members at the source and read one of the topics or have offsets in one, those
 // that cannot be read, and those that would run finished jobs again. Groups that the mirror's
 // filters exclude do not count.
-func (c *Syncer) CutoverBlockers(ctx context.Context, source *kgo.Client, topics []string) ([]private.MirrorNote, error) {
+func (c *Syncer) CutoverBlockers(ctx context.Context, source *kgo.Client, topics []string) ([]kctlmsg.MirrorNote, error) {
 	m, settings, err := c.mirror()
 	if m == nil {
 		return nil, err
 	}
-	q := remote.NewGroupQuery(m.Settings, settings, setOf(topics))
+	q := sourcecluster.NewGroupQuery(m.Settings, settings, setOf(topics))
 	r := q.Read(ctx, source)
 	if r.Err != nil {
 		return nil, r.Err
 	}
-	var waiting []private.MirrorNote
+	var waiting []kctlmsg.MirrorNote
 	if r.Hidden {
 		waiting = append(waiting, hiddenGroupsNote(r))
 	}
-	var open []*remote.Group
+	var open []*sourcecluster.Group
 	for _, g := range r.All {
 		if g.Err != nil {
 			waiting = append(waiting, unreadNote(g))
@@ -38,7 +38,7 @@ func (c *Syncer) CutoverBlockers(ctx context.Context, source *kgo.Client, topics
 			open = append(open, g)
 		}
 	}
-	members, err := remote.Members(ctx, source, open)
+	members, err := sourcecluster.Members(ctx, source, open)
 	if err != nil {
 		return nil, err
 	}
@@ -52,12 +52,12 @@ func (c *Syncer) CutoverBlockers(ctx context.Context, source *kgo.Client, topics
 
 // unconfirmedRedeliveries returns notes about the finished jobs that a cut-over without the user's consent
 // would run again.
-func unconfirmedRedeliveries(m *metadata.Mirror, r remote.Groups) (notes []private.MirrorNote) {
+func unconfirmedRedeliveries(m *metadata.Mirror, r sourcecluster.Groups) (notes []kctlmsg.MirrorNote) {
 	for _, g := range r.All {
 		for _, entry := range mirror.Redeliveries(g.ID, g.Finished) {
 			mt, ok := m.Topic(entry.Topics[0])
 			if ok && entry.BlocksCutover && mt.State == metadata.MirrorStopping && mt.Deletions == metadata.DeleteUnlessEmpty {
-				notes = append(notes, noteOf(entry, private.NoteRepeatedJobs))
+				notes = append(notes, noteOf(entry, kctlmsg.NoteRepeatedJobs))
 			}
 		}
 	}
@@ -65,13 +65,13 @@ func unconfirmedRedeliveries(m *metadata.Mirror, r remote.Groups) (notes []priva
 }
 
 // consumesAnyOf returns a note, and true, if the group has members and uses one of the topics.
-func consumesAnyOf(m remote.Membership, g *remote.Group, topics map[string]bool) (private.MirrorNote, bool) {
+func consumesAnyOf(m sourcecluster.Membership, g *sourcecluster.Group, topics map[string]bool) (kctlmsg.MirrorNote, bool) {
 	read := slices.DeleteFunc(slices.Clone(m.Topics), func(t string) bool { return !topics[t] })
 	for tp := range g.Offsets { // offsets count too, as members show no topics during a rebalance
 		read = append(read, tp.Topic)
 	}
 	if m.Count == 0 || len(read) == 0 {
-		return private.MirrorNote{}, false
+		return kctlmsg.MirrorNote{}, false
 	}
 	n := groupNotef(g.ID, "consumes %s and still has active members on the source (%d)", slices.Min(read), m.Count)
 	n.Topic = slices.Min(read)

@@ -1,4 +1,4 @@
-package extras
+package metasync
 
 import (
 	"cmp"

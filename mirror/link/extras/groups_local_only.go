@@ -1,4 +1,4 @@
-package extras
+package metasync
 
 import (
 	"cmp"
@@ -50,7 +50,7 @@ func (c *Syncer) listLocal(ctx context.Context, version uint64) (all localGroups
 				all[string(g.Id)] = g
 			}
 		}
-		if err == nil || try == writeTries || !tick.Sleep(ctx.Done(), writeRetryDelay) {
+		if err == nil || try == writeTries || !timeutil.Sleep(ctx.Done(), writeRetryDelay) {
 			return all, err
 		}
 	}
@@ -60,13 +60,13 @@ func (c *Syncer) listLocal(ctx context.Context, version uint64) (all localGroups
 // type that it has here, which differs from the source's if it was deleted there and its name was
 // used again.
 type localOnlyGroup struct {
-	*remote.Group
+	*sourcecluster.Group
 	partitions []group.TopicPartition
 }
 
 func (r *groupsRound) findLocalOnly() (groups []localOnlyGroup) {
 	for _, id := range slices.Sorted(maps.Keys(r.local)) {
-		g, supplied := localOnlyGroup{Group: remote.NewGroup(id, r.local[id].Share)}, r.read.Group(id)
+		g, supplied := localOnlyGroup{Group: sourcecluster.NewGroup(id, r.local[id].Share)}, r.read.Group(id)
 		for _, t := range r.local[id].Topics {
 			for _, p := range t.Managed {
 				tp := group.TopicPartition{Topic: t.Name, Partition: p}
@@ -112,7 +112,7 @@ func (r *groupsRound) syncRemovals(ctx context.Context) bool {
 }
 
 func (r *groupsRound) confirm(ctx context.Context, groups []localOnlyGroup) error {
-	var asked []*remote.Group
+	var asked []*sourcecluster.Group
 	topics := map[string]uuid.UUID{}
 	for _, g := range groups {
 		if !r.query.CanConfirmAbsent(r.read, g.Group) {

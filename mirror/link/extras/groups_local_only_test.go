@@ -1,4 +1,4 @@
-package extras_test
+package metasync_test
 
 import (
 	"slices"
@@ -17,7 +17,7 @@ import (
 )
 
 func (r fixture) deleteGroup(id string) {
-	r.source.WithState(func(st *linktest.State) { delete(st.Groups, id) })
+	r.source.WithState(func(st *mirrortest.State) { delete(st.Groups, id) })
 }
 
 // commitLocally commits an offset of t as a client did at a time.
@@ -45,7 +45,7 @@ func (r fixture) adopt() (before time.Time) {
 // loseAndRecover replaces the source's records from offset 3 on by others, and recovers.
 func (r fixture) loseAndRecover(values ...string) {
 	r.t.Helper()
-	r.source.WithPartition("t", 0, func(p *linktest.Partition) {
+	r.source.WithPartition("t", 0, func(p *mirrortest.Partition) {
 		p.Truncate(3)
 		p.Elect(0)
 		p.Write(values...)
@@ -69,13 +69,13 @@ func (r fixture) beginCutover() {
 func TestOffsetsDeletedAtSourceAreRemovedAfterControllerChange(t *testing.T) {
 	r := newFixture(t, nil)
 	for _, id := range []string{"deleted", "expired", "last", "stays"} {
-		r.setGroup(id, linktest.Group{Offsets: at(2)})
+		r.setGroup(id, mirrortest.Group{Offsets: at(2)})
 	}
 	r.wantOffset("deleted", 2)
 	r.commitLocally("local", 1, -1, time.Now())
 	r.deleteGroup("deleted")
-	r.setGroup("expired", linktest.Group{})
-	r.syncer = r.MetaSync.NewSyncer(linktest.Mirror)
+	r.setGroup("expired", mirrortest.Group{})
+	r.syncer = r.MetaSync.NewSyncer(mirrortest.Mirror)
 	r.wantOffset("deleted", -1)
 	r.wantOffset("expired", -1)
 	r.deleteGroup("last")
@@ -95,7 +95,7 @@ func TestMirrorOfAnOlderReleaseStartsToRecordItsGroups(t *testing.T) {
 	if r.Quorum.Image().Security().InUse(metadata.MirrorOriginsFeature) {
 		t.Fatal("the cluster already records origins")
 	}
-	r.setGroup("g", linktest.Group{Offsets: at(2)})
+	r.setGroup("g", mirrortest.Group{Offsets: at(2)})
 	r.wantOffset("g", 2)
 	if topic, _ := r.Target().Mirror.Topic("t"); !slices.Equal(topic.Groups, []string{"g"}) {
 		t.Errorf("the recorded groups are %q", topic.Groups)
@@ -105,7 +105,7 @@ func TestMirrorOfAnOlderReleaseStartsToRecordItsGroups(t *testing.T) {
 func TestOffsetStaysUnlessTheSourceConfirmsItsRemoval(t *testing.T) {
 	topic := func(edit func(*kmsg.MetadataResponseTopic)) func(fixture) {
 		return func(r fixture) {
-			linktest.Intercept(r.source, func(_ int32, resp *kmsg.MetadataResponse) {
+			mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.MetadataResponse) {
 				for i := range resp.Topics {
 					if *resp.Topics[i].Topic == "t" {
 						edit(&resp.Topics[i])
@@ -119,11 +119,11 @@ func TestOffsetStaysUnlessTheSourceConfirmsItsRemoval(t *testing.T) {
 		"a deleted topic":  topic(func(t *kmsg.MetadataResponseTopic) { t.ErrorCode = kerr.UnknownTopicOrPartition.Code }),
 		"a replaced topic": topic(func(t *kmsg.MetadataResponseTopic) { t.TopicID = uuid.UUID{9} }),
 		"a hidden group": func(r fixture) {
-			r.setGroup("g", linktest.Group{Err: kerr.GroupAuthorizationFailed})
-			linktest.Intercept(r.source, func(_ int32, resp *kmsg.ListGroupsResponse) { resp.Groups = nil })
+			r.setGroup("g", mirrortest.Group{Err: kerr.GroupAuthorizationFailed})
+			mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.ListGroupsResponse) { resp.Groups = nil })
 		},
 		"a partial list": func(r fixture) {
-			linktest.Intercept(r.source, func(broker int32, resp *kmsg.ListGroupsResponse) {
+			mirrortest.Intercept(r.source, func(broker int32, resp *kmsg.ListGroupsResponse) {
 				resp.ErrorCode = int16(broker) * kerr.CoordinatorLoadInProgress.Code
 			})
 		},
@@ -131,11 +131,11 @@ func TestOffsetStaysUnlessTheSourceConfirmsItsRemoval(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newFixture(t, nil)
-			r.setGroup("g", linktest.Group{Offsets: at(2)})
+			r.setGroup("g", mirrortest.Group{Offsets: at(2)})
 			r.wantOffset("g", 2)
 			r.deleteGroup("g")
 			obstacle(r)
-			r.syncer = r.MetaSync.NewSyncer(linktest.Mirror)
+			r.syncer = r.MetaSync.NewSyncer(mirrortest.Mirror)
 			_ = r.syncer.SyncGroups(t.Context(), r.client) // only the partial list is an error
 			waiting, err := r.syncer.FinalSync(t.Context(), r.client, []string{"t"})
 			if got := r.Offset("g", "t"); got != 2 {
@@ -158,7 +158,7 @@ func TestSourceOffsetWinsInAdoptedTopicAndNoGroupSkipsRecords(t *testing.T) {
 	r.loseAndRecover("w", "x", "y", "z")
 	r.commitLocally("moved", 6, 1, time.Now())
 	for _, id := range []string{"app", "left running", "moved"} {
-		r.setGroup(id, linktest.Group{Offsets: at(4)})
+		r.setGroup(id, mirrortest.Group{Offsets: at(4)})
 	}
 	for id, want := range map[string]int64{
 		"app": 4, "left running": 4, "moved": 6, "only here": 3, "excluded": 3, "behind": 1,
@@ -168,7 +168,7 @@ func TestSourceOffsetWinsInAdoptedTopicAndNoGroupSkipsRecords(t *testing.T) {
 	r.wantNotes(r.syncer.Report().Skipped, `"behind" has no offset for t-0 on the source and will resume at 1`,
 		`"excluded" has no offset`, `"only here" has no offset`, `"moved" has committed here and stays at offset 6`)
 
-	r.setGroup("only here", linktest.Group{Offsets: at(2)})
+	r.setGroup("only here", mirrortest.Group{Offsets: at(2)})
 	r.wantOffset("only here", 2)
 }
 
@@ -180,7 +180,7 @@ func TestSyncNeedsRetryWhileGroupHasPreAdoptionMembers(t *testing.T) {
 		source int64
 		due    bool
 	}{{4, true}, {1, false}} {
-		r.setGroup("g", linktest.Group{Offsets: at(c.source)})
+		r.setGroup("g", mirrortest.Group{Offsets: at(c.source)})
 		r.wantOffset("g", 1)
 		if r.syncer.NeedsRetry() != c.due {
 			t.Errorf("with the source at %d, the report is %+v", c.source, r.syncer.Report())
@@ -204,7 +204,7 @@ func TestSyncNeedsRetryWhilePreAdoptionTransactionIsOpen(t *testing.T) {
 	r := newFixture(t, nil)
 	before := r.adopt()
 	for id, when := range map[string]time.Time{"old": before, "new": time.Now()} {
-		r.setGroup(id, linktest.Group{Offsets: at(4)})
+		r.setGroup(id, mirrortest.Group{Offsets: at(4)})
 		r.commitLocally(id, 1, 0, before)
 		r.must(r.Groups.View(id, func(g *group.Group) {
 			g.ApplyTxn(7, &group.OffsetRecord{Topic: "t", Offset: &group.Offset{Offset: 2, CommitTime: when.UnixMilli()}})
@@ -227,7 +227,7 @@ func TestCutoverWaitsForMembersWithAnOffsetFromBeforeTheAdoption(t *testing.T) {
 		r.join(id)
 	}
 	r.loseAndRecover("w", "x", "y", "z")
-	r.setGroup("app", linktest.Group{Offsets: at(4)})
+	r.setGroup("app", mirrortest.Group{Offsets: at(4)})
 	r.wantOffset("app", 5)
 	r.beginCutover()
 	r.wantFinish(`"only here" has active members in this cluster and would skip records`, "would not resume from its position")
@@ -239,7 +239,7 @@ func TestSyncThatRacesWithCutoverKeepsCutoverNotes(t *testing.T) {
 	r.beginCutover()
 	r.wantFinish()
 	var stop sync.Once
-	linktest.Intercept(r.source, func(int32, *kmsg.ListGroupsResponse) {
+	mirrortest.Intercept(r.source, func(int32, *kmsg.ListGroupsResponse) {
 		stop.Do(func() { r.Propose(r.Target().CompleteCutover(time.Now(), nil)) })
 	})
 	r.must(r.syncer.SyncGroups(t.Context(), r.client))
@@ -256,11 +256,11 @@ func TestCopiedGroupsAreRecordedOnlyWhenTheyChange(t *testing.T) {
 			t.Fatalf("the groups %q are recorded, want %q", got, want)
 		}
 	}
-	r.setGroup("g", linktest.Group{Offsets: at(2)})
+	r.setGroup("g", mirrortest.Group{Offsets: at(2)})
 	r.wantOffset("g", 2)
 	wantRecord("g")
 	version := r.Target().Mirror.Version
-	r.setGroup("g", linktest.Group{Offsets: at(3)})
+	r.setGroup("g", mirrortest.Group{Offsets: at(3)})
 	r.wantOffset("g", 3)
 	if r.Target().Mirror.Version != version {
 		t.Error("a round without a new group has changed the mirror")
@@ -273,23 +273,23 @@ func TestCopiedGroupsAreRecordedOnlyWhenTheyChange(t *testing.T) {
 func TestNamedGroupIsRequestedAndUnmatchedPatternIsReported(t *testing.T) {
 	filters := map[string]string{mirror.GroupsInclude: "billing,shop-.*,g,unused"}
 	r := newFixture(t, filters)
-	r.setGroup("g", linktest.Group{Offsets: at(2)})
-	r.setGroup("billing", linktest.Group{Err: kerr.GroupAuthorizationFailed})
-	linktest.Intercept(r.source, func(_ int32, resp *kmsg.ListGroupsResponse) { resp.Groups = nil })
+	r.setGroup("g", mirrortest.Group{Offsets: at(2)})
+	r.setGroup("billing", mirrortest.Group{Err: kerr.GroupAuthorizationFailed})
+	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.ListGroupsResponse) { resp.Groups = nil })
 	preview, err := r.MetaSync.Preview(t.Context(), r.client, filters, []string{"t"})
 	r.must(err)
 	r.wantNotes(preview.MissingPermissions, `"billing" is not copied, because the mirror's user is not authorized to describe it; grant`)
 	r.wantNotes(preview.Skipped, `"shop-.*" matches no group`, `"unused" matches no group`)
 	r.wantOffset("g", 2)
 	r.wantFinish(`"billing" is not copied, because the mirror's user is not authorized to describe it; grant`)
-	r.setGroup("billing", linktest.Group{Offsets: at(1)})
+	r.setGroup("billing", mirrortest.Group{Offsets: at(1)})
 	r.wantOffset("billing", 1)
 	r.wantFinish()
 }
 
 func TestCopiedOffsetDoesNotPointPastTruncatedLog(t *testing.T) {
 	r := newFixture(t, nil)
-	r.setGroup("g", linktest.Group{Offsets: at(5)})
+	r.setGroup("g", mirrortest.Group{Offsets: at(5)})
 	r.wantOffset("g", 5)
 	r.loseAndRecover("w")
 	r.wantOffset("g", 4)
@@ -297,7 +297,7 @@ func TestCopiedOffsetDoesNotPointPastTruncatedLog(t *testing.T) {
 
 func TestCutoverWaitsForEmptyGroupThatIsAheadOfSource(t *testing.T) {
 	r := newFixture(t, nil)
-	r.setGroup("g", linktest.Group{Offsets: at(2)})
+	r.setGroup("g", mirrortest.Group{Offsets: at(2)})
 	r.wantOffset("g", 2)
 	r.commitLocally("g", 5, -1, time.Now())
 	r.wantFinish("or the group will skip records")

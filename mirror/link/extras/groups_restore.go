@@ -1,4 +1,4 @@
-package extras
+package metasync
 
 import (
 	"context"
@@ -32,7 +32,7 @@ type RestoredGroup struct {
 func (s *Service) CommitRestored(ctx context.Context, version uint64, groups []RestoredGroup) []*wire.PbGroupCopied {
 	all := make([]*wire.PbSourceGroup, len(groups))
 	for i, restored := range groups {
-		g := remote.NewGroup(restored.ID, restored.Share)
+		g := sourcecluster.NewGroup(restored.ID, restored.Share)
 		for at, p := range restored.Offsets {
 			g.Offsets[at] = mirror.SourceOffset{Position: p}
 		}

@@ -1,4 +1,4 @@
-package extras_test
+package metasync_test
 
 import (
 	"testing"
@@ -16,7 +16,7 @@ import (
 
 // offer makes the source offer one more request, and connects anew so that the client sees that.
 func (r *fixture) offer(key kmsg.Key, version int16) {
-	r.source.WithState(func(st *linktest.State) { st.Versions[key] = version })
+	r.source.WithState(func(st *mirrortest.State) { st.Versions[key] = version })
 	var err error
 	r.client, err = kgo.NewClient(kgo.SeedBrokers(r.source.Address()), kgo.RequestRetries(0))
 	r.must(err)
@@ -25,16 +25,16 @@ func (r *fixture) offer(key kmsg.Key, version int16) {
 
 func TestLostPermissionKeepsGroupSettingsAndBlocksNothing(t *testing.T) {
 	r := newFixture(t, nil)
-	r.setGroup("g", linktest.Group{Offsets: at(2)})
+	r.setGroup("g", mirrortest.Group{Offsets: at(2)})
 	r.wantOffset("g", 2)
-	for _, req := range linktest.Requests[*kmsg.DescribeConfigsRequest](r.source) {
+	for _, req := range mirrortest.Requests[*kmsg.DescribeConfigsRequest](r.source) {
 		if req.Resources[0].ResourceType == kmsg.ConfigResourceTypeGroupConfig {
 			t.Fatal("a source without settings of groups got a request for them")
 		}
 	}
 	r.offer(kmsg.ConsumerGroupHeartbeat, 1)
 	respond := func(code int16, settings map[string]string) {
-		linktest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
+		mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
 			resp.Resources[0].ErrorCode = code
 			for name, value := range settings {
 				resp.Resources[0].Configs = append(resp.Resources[0].Configs,
@@ -61,7 +61,7 @@ func TestLostPermissionKeepsGroupSettingsAndBlocksNothing(t *testing.T) {
 	r.wantNotes(preview.MissingPermissions, "Grant DescribeConfigs on those groups")
 
 	respond(0, nil)
-	r.syncer = r.MetaSync.NewSyncer(linktest.Mirror)
+	r.syncer = r.MetaSync.NewSyncer(mirrortest.Mirror)
 	r.wantOffset("g", 2)
 	wantLevel("")
 }
@@ -70,7 +70,7 @@ func TestUnusedGroupSettingsAreRemovedAfterControllerChange(t *testing.T) {
 	r := newFixture(t, map[string]string{mirror.GroupsInclude: "unused"})
 	r.offer(kmsg.ConsumerGroupHeartbeat, 1)
 	for _, level := range []string{"read_committed", ""} {
-		linktest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
+		mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
 			resp.Resources[0].ErrorCode = 0
 			if level != "" {
 				resp.Resources[0].Configs = []kmsg.DescribeConfigsResponseResourceConfig{
@@ -78,7 +78,7 @@ func TestUnusedGroupSettingsAreRemovedAfterControllerChange(t *testing.T) {
 				}
 			}
 		})
-		r.syncer = r.MetaSync.NewSyncer(linktest.Mirror)
+		r.syncer = r.MetaSync.NewSyncer(mirrortest.Mirror)
 		r.wantFinish()
 		got := r.Quorum.Image().Configs(metadata.Resource{Type: metadata.ResourceGroup, Name: "unused"})
 		if got["share.isolation.level"] != level {
@@ -94,7 +94,7 @@ func TestShareGroupWithoutLagResumesAtLogEnd(t *testing.T) {
 	r := newFixture(t, nil)
 	r.offer(kmsg.DescribeShareGroupOffsets, 1)
 	for lag, want := range map[int64]int64{0: 5, 1: 2, -1: 2} {
-		linktest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeShareGroupOffsetsResponse) {
+		mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeShareGroupOffsetsResponse) {
 			resp.Groups = []kmsg.DescribeShareGroupOffsetsResponseGroup{{
 				GroupID: "queue", Topics: []kmsg.DescribeShareGroupOffsetsResponseGroupTopic{{
 					Topic:      "t",
@@ -102,8 +102,8 @@ func TestShareGroupWithoutLagResumesAtLogEnd(t *testing.T) {
 				}},
 			}}
 		})
-		q := remote.NewGroupQuery(nil, mirror.Settings{}, map[string]bool{"t": true})
-		q.Known["queue"] = remote.NewGroup("queue", true)
+		q := sourcecluster.NewGroupQuery(nil, mirror.Settings{}, map[string]bool{"t": true})
+		q.Known["queue"] = sourcecluster.NewGroup("queue", true)
 		start := q.Read(t.Context(), r.client).Group("queue").Offset(group.TopicPartition{Topic: "t"})
 		if got, err := start.Value().Offset, start.Err(); err != nil || got != want {
 			t.Errorf("with the lag %d, the group goes on at %d, want %d; %v", lag, got, want, err)

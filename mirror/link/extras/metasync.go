@@ -1,10 +1,10 @@
-// Package extras copies what a mirror takes over besides records, its "extras": the committed
+// Package metasync copies what a mirror takes over besides records, its "extras": the committed
 // offsets of groups, ACLs and quotas.
 //
 // The controller reads them from the source. It proposes ACLs and quotas itself, and sends each
 // group's offsets to the broker that coordinates the group here. Package mirror decides what is
 // written. This package has no loop of its own: package control calls it for each round.
-package extras
+package metasync
 
 import (
 	"context"
@@ -77,41 +77,41 @@ type Syncer struct {
 	// Each copy of offsets or ACLs holds its lock from reading the source until it has written to
 	// this cluster, so that older values never overwrite newer ones.
 	groupsLock, accessLock tasks.Semaphore
-	seen                   map[string]*remote.Group // the last read of each group, by id; guarded by groupsLock
-	finished               bool                     // groups is from a cut-over's last round; guarded by groupsLock
-	usersLock              sync.Mutex               // held while ListUsers runs
-	needsRetry             atomic.Bool              // see NeedsRetry
+	seen                   map[string]*sourcecluster.Group // the last read of each group, by id; guarded by groupsLock
+	finished               bool                            // groups is from a cut-over's last round; guarded by groupsLock
+	usersLock              sync.Mutex                      // held while ListUsers runs
+	needsRetry             atomic.Bool                     // see NeedsRetry
 
 	// These are the latest results for groups, for ACLs and quotas, and for SCRAM users.
-	groups, access, users atomic.Pointer[private.MirrorMetadata]
+	groups, access, users atomic.Pointer[kctlmsg.MirrorMetadata]
 }
 
 // NewSyncer returns a new Copier for the named mirror, without any state from earlier copies.
 func (s *Service) NewSyncer(name string) *Syncer {
 	c := &Syncer{Service: s, name: name, groupsLock: make(tasks.Semaphore, 1), accessLock: make(tasks.Semaphore, 1)}
 	c.memory = groupMemory{copied: map[uuid.UUID][]string{}}
-	c.seen = map[string]*remote.Group{}
-	c.groups.Store(&private.MirrorMetadata{})
-	c.access.Store(&private.MirrorMetadata{})
-	c.users.Store(&private.MirrorMetadata{})
+	c.seen = map[string]*sourcecluster.Group{}
+	c.groups.Store(&kctlmsg.MirrorMetadata{})
+	c.access.Store(&kctlmsg.MirrorMetadata{})
+	c.users.Store(&kctlmsg.MirrorMetadata{})
 	return c
 }
 
 // Report returns which group offsets, ACLs and quotas were last copied, and which could not be
 // copied.
-func (c *Syncer) Report() private.MirrorMetadata {
+func (c *Syncer) Report() kctlmsg.MirrorMetadata {
 	return mergeReports(*c.groups.Load(), withUsers(*c.access.Load(), *c.users.Load()))
 }
 
 // Preview counts the groups, ACLs and quotas that a new mirror of the given topics would copy.
 // values are that mirror's settings. It writes nothing.
 func (s *Service) Preview(ctx context.Context, source *kgo.Client, values map[string]string, topics []string,
-) (private.MirrorMetadata, error) {
+) (kctlmsg.MirrorMetadata, error) {
 	settings, err := mirror.ParseSettings(values)
 	if err != nil {
-		return private.MirrorMetadata{}, err
+		return kctlmsg.MirrorMetadata{}, err
 	}
-	groups, report := s.previewGroups(ctx, source, remote.NewGroupQuery(values, settings, setOf(topics)))
+	groups, report := s.previewGroups(ctx, source, sourcecluster.NewGroupQuery(values, settings, setOf(topics)))
 	access, err := s.previewAccess(ctx, source, values, topics, groups.IDsWithOffsets())
 	return mergeReports(report, access), errors.Join(groups.Err, err)
 }
@@ -129,7 +129,7 @@ func (c *Syncer) mirror() (*metadata.Mirror, mirror.Settings, error) {
 	return m, settings, nil
 }
 
-func mergeReports(groups, access private.MirrorMetadata) private.MirrorMetadata {
+func mergeReports(groups, access kctlmsg.MirrorMetadata) kctlmsg.MirrorMetadata {
 	access.Groups = groups.Groups
 	access.Skipped = slices.Concat(capNotes(groups.Skipped), capNotes(access.Skipped))
 	access.MissingPermissions = slices.Concat(capNotes(groups.MissingPermissions), access.MissingPermissions)
@@ -137,23 +137,23 @@ func mergeReports(groups, access private.MirrorMetadata) private.MirrorMetadata 
 }
 
 // capNotes shortens a list to maxNotes notes, and one more that says how many were left out.
-func capNotes(notes []private.MirrorNote) []private.MirrorNote {
+func capNotes(notes []kctlmsg.MirrorNote) []kctlmsg.MirrorNote {
 	if len(notes) <= maxNotes {
 		return notes
 	}
 	return append(notes[:maxNotes:maxNotes], notef("%d more similar notes are omitted.", len(notes)-maxNotes))
 }
 
-func notef(format string, args ...any) private.MirrorNote {
+func notef(format string, args ...any) kctlmsg.MirrorNote {
 	text := fmt.Sprintf(format, args...)
 	if strings.HasSuffix(text, "..") && !strings.HasSuffix(text, "...") { // Kafka's errors end with a period
 		text = strings.TrimSuffix(text, ".")
 	}
-	return private.MirrorNote{Text: strings.ToValidUTF8(text, "?")}
+	return kctlmsg.MirrorNote{Text: strings.ToValidUTF8(text, "?")}
 }
 
 // groupNotef returns a note that reads `Group "id" ...`, with the formatted text as its end.
-func groupNotef(id, format string, args ...any) private.MirrorNote {
+func groupNotef(id, format string, args ...any) kctlmsg.MirrorNote {
 	n := notef("Group %.200q %s.", id, fmt.Sprintf(format, args...))
 	n.Group = strings.ToValidUTF8(id, "?")
 	return n

@@ -1,4 +1,4 @@
-package extras_test
+package metasync_test
 
 import (
 	"errors"
@@ -25,26 +25,26 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 type fixture struct {
-	*linktest.Destination
+	*mirrortest.Destination
 	t      *testing.T
-	source *linktest.Source
+	source *mirrortest.Source
 	client *kgo.Client
-	syncer *extras.Syncer
+	syncer *metasync.Syncer
 }
 
 // newFixture mirrors the topic t, whose one partition has five records. filters may be nil.
 func newFixture(t *testing.T, filters map[string]string) fixture {
 	t.Parallel()
-	r := fixture{t: t, source: linktest.NewSource(t)}
-	r.source.WithState(func(st *linktest.State) { st.AddTopic("t", 1).Partitions[0].Write("a", "b", "c", "d", "e") })
-	r.Destination = linktest.NewDestination(t, nil)
+	r := fixture{t: t, source: mirrortest.NewSource(t)}
+	r.source.WithState(func(st *mirrortest.State) { st.AddTopic("t", 1).Partitions[0].Write("a", "b", "c", "d", "e") })
+	r.Destination = mirrortest.NewDestination(t, nil)
 	r.AddMirror(r.source, filters)
 	r.AwaitCopied("t", 0, 5)
 	var err error
 	r.client, err = kgo.NewClient(kgo.SeedBrokers(r.source.Address()), kgo.RequestRetries(0))
 	r.must(err)
 	t.Cleanup(r.client.Close)
-	r.syncer = r.MetaSync.NewSyncer(linktest.Mirror)
+	r.syncer = r.MetaSync.NewSyncer(mirrortest.Mirror)
 	return r
 }
 
@@ -55,8 +55,8 @@ func (r fixture) must(err error) {
 	}
 }
 
-func (r fixture) setGroup(id string, g linktest.Group) {
-	r.source.WithState(func(st *linktest.State) { st.Groups[id] = &g })
+func (r fixture) setGroup(id string, g mirrortest.Group) {
+	r.source.WithState(func(st *mirrortest.State) { st.Groups[id] = &g })
 }
 
 func at(offset int64) map[string]int64 { return map[string]int64{"t": offset} }
@@ -71,9 +71,9 @@ func (r fixture) wantOffset(id string, want int64) {
 }
 
 // wantNotes checks that each note has the text at the same index.
-func (r fixture) wantNotes(notes []private.MirrorNote, texts ...string) {
+func (r fixture) wantNotes(notes []kctlmsg.MirrorNote, texts ...string) {
 	r.t.Helper()
-	has := func(n private.MirrorNote, text string) bool { return strings.Contains(n.Text, text) }
+	has := func(n kctlmsg.MirrorNote, text string) bool { return strings.Contains(n.Text, text) }
 	if !slices.EqualFunc(notes, texts, has) {
 		r.t.Fatalf("got the notes %+v, want %q", notes, texts)
 	}
@@ -99,9 +99,9 @@ func (r fixture) join(id string) {
 
 func TestOffsetsFollowSourceForwardsAndBackwards(t *testing.T) {
 	r := newFixture(t, map[string]string{mirror.GroupsExclude: "private"})
-	r.setGroup("private", linktest.Group{Offsets: at(1)})
+	r.setGroup("private", mirrortest.Group{Offsets: at(1)})
 	for _, offset := range []int64{2, 4, 1} {
-		r.setGroup("g", linktest.Group{Offsets: at(offset)})
+		r.setGroup("g", mirrortest.Group{Offsets: at(offset)})
 		r.wantOffset("g", offset)
 	}
 	r.wantOffset("private", -1)
@@ -112,7 +112,7 @@ func TestOffsetsFollowSourceForwardsAndBackwards(t *testing.T) {
 
 func TestOffsetIsCappedUntilItsRecordsHaveArrived(t *testing.T) {
 	r := newFixture(t, nil)
-	r.setGroup("g", linktest.Group{Offsets: at(6)})
+	r.setGroup("g", mirrortest.Group{Offsets: at(6)})
 	r.wantOffset("g", 5)
 	r.source.Write("t", 0, "f", "g")
 	r.AwaitCopied("t", 0, 7)
@@ -121,10 +121,10 @@ func TestOffsetIsCappedUntilItsRecordsHaveArrived(t *testing.T) {
 
 func TestGroupWithLocalMembersIsNotModified(t *testing.T) {
 	r := newFixture(t, nil)
-	r.setGroup("g", linktest.Group{Offsets: at(2)})
+	r.setGroup("g", mirrortest.Group{Offsets: at(2)})
 	r.wantOffset("g", 2)
 	r.join("g")
-	r.setGroup("g", linktest.Group{Offsets: at(4)})
+	r.setGroup("g", mirrortest.Group{Offsets: at(4)})
 	r.wantOffset("g", 2)
 	r.wantNotes(r.syncer.Report().Skipped, "has active members in this cluster")
 
@@ -136,16 +136,16 @@ func TestGroupWithLocalMembersIsNotModified(t *testing.T) {
 
 func TestNoOffsetIsCopiedIntoAFailedPartition(t *testing.T) {
 	r := newFixture(t, nil)
-	r.source.WithPartition("t", 0, func(p *linktest.Partition) { p.Truncate(3) })
+	r.source.WithPartition("t", 0, func(p *mirrortest.Partition) { p.Truncate(3) })
 	r.AwaitFailed("t", 0)
-	r.setGroup("g", linktest.Group{Offsets: at(2)})
+	r.setGroup("g", mirrortest.Group{Offsets: at(2)})
 	r.wantOffset("g", -1)
 }
 
 func TestNothingIsCopiedAfterAFailover(t *testing.T) {
 	r := newFixture(t, nil)
 	r.Propose(r.Target().Failover(time.Now(), nil).Change)
-	r.setGroup("g", linktest.Group{Offsets: at(2)})
+	r.setGroup("g", mirrortest.Group{Offsets: at(2)})
 	r.allow("bob")
 	r.wantOffset("g", -1)
 	r.must(r.syncAccess())
@@ -154,8 +154,8 @@ func TestNothingIsCopiedAfterAFailover(t *testing.T) {
 
 func TestUnreadableGroupBlocksCutoverButNotOtherGroups(t *testing.T) {
 	r := newFixture(t, nil)
-	r.setGroup("denied", linktest.Group{Err: kerr.GroupAuthorizationFailed})
-	r.setGroup("g", linktest.Group{Offsets: at(2)})
+	r.setGroup("denied", mirrortest.Group{Err: kerr.GroupAuthorizationFailed})
+	r.setGroup("g", mirrortest.Group{Offsets: at(2)})
 	r.wantOffset("g", 2)
 	r.wantNotes(r.syncer.Report().MissingPermissions, `"denied" is not copied, because the mirror's user is not authorized to describe it; grant`)
 	r.wantFinish(`"denied" is not copied, because the mirror's user is not authorized to describe it; grant`)
@@ -166,8 +166,8 @@ func TestUnreadableGroupBlocksCutoverButNotOtherGroups(t *testing.T) {
 
 func TestSyncNeedsRetryWhileGroupIsUnreadable(t *testing.T) {
 	r := newFixture(t, nil)
-	r.setGroup("broken", linktest.Group{Err: kerr.UnknownServerError})
-	r.setGroup("g", linktest.Group{Offsets: at(2)})
+	r.setGroup("broken", mirrortest.Group{Err: kerr.UnknownServerError})
+	r.setGroup("g", mirrortest.Group{Offsets: at(2)})
 	r.wantOffset("g", 2)
 	if !r.syncer.NeedsRetry() {
 		t.Error("the round counts as complete")
@@ -178,7 +178,7 @@ func TestCutoverWaitsIfUserCannotDescribeAnyGroup(t *testing.T) {
 	for name, settings := range map[string]map[string]string{"all": nil, "prefix": {mirror.GroupsInclude: "shop-.*"}} {
 		t.Run(name, func(t *testing.T) {
 			r := newFixture(t, settings)
-			linktest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeGroupsResponse) {
+			mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeGroupsResponse) {
 				resp.Groups[0].ErrorCode = kerr.GroupAuthorizationFailed.Code
 			})
 			r.wantFinish("not authorized to describe are not copied")
@@ -198,11 +198,11 @@ func TestCutoverWaitsIfUserCanDescribeOnlySomeGroups(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newFixture(t, map[string]string{mirror.GroupsInclude: c.include})
-			r.setGroup("g", linktest.Group{Offsets: at(2)})
-			linktest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeGroupsResponse) {
+			r.setGroup("g", mirrortest.Group{Offsets: at(2)})
+			mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeGroupsResponse) {
 				resp.Groups[0].ErrorCode = kerr.GroupAuthorizationFailed.Code
 			})
-			linktest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) { resp.ErrorCode = c.onCluster })
+			mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) { resp.ErrorCode = c.onCluster })
 			r.wantOffset("g", 2)
 			r.wantFinish(c.waits...)
 		})
@@ -211,32 +211,32 @@ func TestCutoverWaitsIfUserCanDescribeOnlySomeGroups(t *testing.T) {
 
 func TestKnownGroupIsCopiedWhileNoBrokerListsIt(t *testing.T) {
 	r := newFixture(t, nil)
-	r.setGroup("g", linktest.Group{Offsets: at(2)})
+	r.setGroup("g", mirrortest.Group{Offsets: at(2)})
 	r.wantOffset("g", 2)
-	linktest.Intercept(r.source, func(_ int32, resp *kmsg.ListGroupsResponse) { resp.Groups = nil })
-	r.setGroup("g", linktest.Group{Offsets: at(3)})
+	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.ListGroupsResponse) { resp.Groups = nil })
+	r.setGroup("g", mirrortest.Group{Offsets: at(3)})
 	r.wantOffset("g", 3)
 }
 
 func TestFinalSyncWaitsForMembersAndThenForCommitsToStop(t *testing.T) {
 	r := newFixture(t, nil)
-	r.setGroup("elsewhere", linktest.Group{Subscription: []string{"other"}})
-	r.setGroup("g", linktest.Group{Subscription: []string{"t"}})
+	r.setGroup("elsewhere", mirrortest.Group{Subscription: []string{"other"}})
+	r.setGroup("g", mirrortest.Group{Subscription: []string{"t"}})
 	r.wantFinish(`"g" consumes t and still has active members on the source (1)`)
-	r.setGroup("g", linktest.Group{Offsets: at(5)})
+	r.setGroup("g", mirrortest.Group{Offsets: at(5)})
 	r.wantFinish(`"g" has just committed`)
 	r.wantFinish()
 	if got := r.Offset("g", "t"); got != 5 {
 		t.Errorf("the group is at %d, want 5", got)
 	}
-	if fetches := linktest.Requests[*kmsg.OffsetFetchRequest](r.source); !fetches[len(fetches)-1].RequireStable {
+	if fetches := mirrortest.Requests[*kmsg.OffsetFetchRequest](r.source); !fetches[len(fetches)-1].RequireStable {
 		t.Error("the last copy accepts offsets that an open transaction is about to replace")
 	}
 }
 
 func TestFinalSyncFailsWhileGroupsMayBeMissing(t *testing.T) {
 	r := newFixture(t, nil)
-	undo := linktest.Intercept(r.source, func(broker int32, resp *kmsg.ListGroupsResponse) {
+	undo := mirrortest.Intercept(r.source, func(broker int32, resp *kmsg.ListGroupsResponse) {
 		if broker == 1 {
 			resp.ErrorCode = kerr.CoordinatorLoadInProgress.Code
 		}
@@ -245,7 +245,7 @@ func TestFinalSyncFailsWhileGroupsMayBeMissing(t *testing.T) {
 		t.Errorf("with a coordinator that is loading, got %v", err)
 	}
 	undo()
-	r.source.WithState(func(st *linktest.State) { st.AddTopic(metadata.OffsetsTopic, 2).Partitions[1].Leader = -1 })
+	r.source.WithState(func(st *mirrortest.State) { st.AddTopic(metadata.OffsetsTopic, 2).Partitions[1].Leader = -1 })
 	_, err := r.syncer.FinalSync(t.Context(), r.client, []string{"t"})
 	if err == nil || !strings.Contains(err.Error(), "__consumer_offsets-1 has no leader") {
 		t.Errorf("without a coordinator, got %v", err)
@@ -264,7 +264,7 @@ func (r fixture) allow(users ...string) {
 			PermissionType: kmsg.ACLPermissionTypeAllow,
 		})
 	}
-	r.source.WithState(func(st *linktest.State) { st.ACLs = []kmsg.DescribeACLsResponseResource{resource} })
+	r.source.WithState(func(st *mirrortest.State) { st.ACLs = []kmsg.DescribeACLsResponseResource{resource} })
 }
 
 func (r fixture) syncAccess() error { return r.syncer.SyncAccess(r.t.Context(), r.client) }
@@ -282,7 +282,7 @@ func (r fixture) wantAllowed(user string, want bool) {
 func TestACLsAndQuotasAreCopiedAndRevoked(t *testing.T) {
 	r := newFixture(t, nil)
 	r.allow("alice", "bob")
-	r.source.WithState(func(st *linktest.State) {
+	r.source.WithState(func(st *mirrortest.State) {
 		st.Users = []string{"carol"}
 		st.Quotas = []kmsg.DescribeClientQuotasResponseEntry{{
 			Entity: []kmsg.DescribeClientQuotasResponseEntryEntity{{Type: "user", Name: new("bob")}},
@@ -301,7 +301,7 @@ func TestACLsAndQuotasAreCopiedAndRevoked(t *testing.T) {
 	}
 
 	r.allow("alice")
-	r.source.WithState(func(st *linktest.State) { st.Quotas = nil })
+	r.source.WithState(func(st *mirrortest.State) { st.Quotas = nil })
 	r.must(r.syncAccess())
 	r.wantAllowed("alice", true)
 	r.wantAllowed("bob", false)
@@ -315,7 +315,7 @@ func TestACLsStayWhileTheSourceDoesNotListThem(t *testing.T) {
 	r.allow("bob")
 	r.must(r.syncAccess())
 
-	undo := linktest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) {
+	undo := mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) {
 		resp.ErrorCode, resp.Resources = kerr.ClusterAuthorizationFailed.Code, nil
 	})
 	r.must(r.syncAccess())
@@ -338,15 +338,15 @@ func TestACLsStayWhileTheSourceDoesNotListThem(t *testing.T) {
 func TestExcludedACLsAreNotRequested(t *testing.T) {
 	r := newFixture(t, map[string]string{mirror.ACLsExclude: ".*"})
 	r.must(r.syncAccess())
-	if n := len(linktest.Requests[*kmsg.DescribeACLsRequest](r.source)); n > 0 {
+	if n := len(mirrortest.Requests[*kmsg.DescribeACLsRequest](r.source)); n > 0 {
 		t.Errorf("the source got %d requests for its ACLs", n)
 	}
 }
 
 func TestPreviewCountsAndWritesNothing(t *testing.T) {
 	r := newFixture(t, nil)
-	r.setGroup("g", linktest.Group{Offsets: at(2)})
-	r.setGroup("elsewhere", linktest.Group{Offsets: map[string]int64{"other": 1}})
+	r.setGroup("g", mirrortest.Group{Offsets: at(2)})
+	r.setGroup("elsewhere", mirrortest.Group{Offsets: map[string]int64{"other": 1}})
 	r.allow("bob")
 	got, err := r.MetaSync.Preview(t.Context(), r.client, nil, []string{"t"})
 	if err != nil || got.Groups != 1 || got.ACLs != 1 || r.Offset("g", "t") != -1 {

@@ -1,4 +1,4 @@
-package extras
+package metasync
 
 import (
 	"cmp"
@@ -19,7 +19,7 @@ import (
 func (s *Service) Observe(ctx context.Context, source *kgo.Client, broker int32, o *mirror.Observed) {
 	m, im := o.Mirror, o.View.Image
 	settings, _ := mirror.ParseSettings(m.Settings) // the settings have been validated
-	q := remote.NewGroupQuery(m.Settings, settings, setOf(o.Topics))
+	q := sourcecluster.NewGroupQuery(m.Settings, settings, setOf(o.Topics))
 	scope := mirror.PlannedAccessScope(im, m.SourceID, o.Topics)
 	var listErr error
 	if now, exists := metadata.MirrorsOf(im).Get(m.Name); exists {
@@ -28,7 +28,7 @@ func (s *Service) Observe(ctx context.Context, source *kgo.Client, broker int32,
 		local, listErr = s.NewSyncer(m.Name).listLocal(ctx, m.Version)
 		for id, g := range local {
 			if len(g.Topics) > 0 { // the source may have ceased to list it
-				q.Known[id] = remote.NewGroup(id, g.Share)
+				q.Known[id] = sourcecluster.NewGroup(id, g.Share)
 			}
 		}
 	}
@@ -54,10 +54,10 @@ func (s *Service) Observe(ctx context.Context, source *kgo.Client, broker int32,
 		a.Copied = mirror.FilterACLs(plan.Managed)
 	}
 	if a.Result == mirror.ACLsListed {
-		a.Settings, a.Err = remote.Authorization(ctx, source, broker)
+		a.Settings, a.Err = sourcecluster.Authorization(ctx, source, broker)
 	}
 	if a.Config.Enabled {
-		a.TransactionalIDs, a.TransactionsErr = remote.TransactionalIDs(ctx, source)
+		a.TransactionalIDs, a.TransactionsErr = sourcecluster.TransactionalIDs(ctx, source)
 	}
 	a.Err, o.Access = cmp.Or(r.err, a.Err), a
 }

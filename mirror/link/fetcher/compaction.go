@@ -15,11 +15,11 @@ import (
 // until ctx ends. Each replica compacts by itself, so followers ask too. It notes the logs' ends
 // one pause before it asks, because a new setting takes a moment to reach every source broker.
 func (s *source) releaseCompaction(ctx context.Context) {
-	work := failing.Task{
-		Kind: failing.Mirrors, Name: "mirror " + s.name + ", while reading the source's compaction settings",
-		Owner: failing.Until(ctx), Grace: failing.FailoverGrace,
+	work := taskhealth.Task{
+		Kind: taskhealth.Mirrors, Name: "mirror " + s.name + ", while reading the source's compaction settings",
+		Owner: taskhealth.Until(ctx), Grace: taskhealth.FailoverGrace,
 	}
-	for held := s.heldCompactions(); tick.Sleep(ctx.Done(), s.settings.Refresh); held = s.heldCompactions() {
+	for held := s.heldCompactions(); timeutil.Sleep(ctx.Done(), s.settings.Refresh); held = s.heldCompactions() {
 		cleanup, err := readCleanup(ctx, s.endsClient, slices.Collect(maps.Keys(held)))
 		s.set.o.Failures.Report(work, err)
 		for topic, replicas := range held {

@@ -49,7 +49,7 @@ func (c *comparer) run(ctx context.Context) {
 			}
 		}
 		if len(c.suspects) > 0 {
-			tick.Sleep(ctx.Done(), compareInterval)
+			timeutil.Sleep(ctx.Done(), compareInterval)
 			continue
 		}
 		select {

@@ -16,24 +16,24 @@ import (
 )
 
 // compact removes the records at some offsets.
-func compact(p *linktest.Partition, offsets ...int64) {
+func compact(p *mirrortest.Partition, offsets ...int64) {
 	p.Batches = slices.DeleteFunc(p.Batches, func(b batch.Batch) bool { return slices.Contains(offsets, b.BaseOffset()) })
 }
 
 // stallComparison makes t-0 suspect, and fails its comparison until undo is called.
 func (r fixture) stallComparison() (undo func()) {
-	undo = linktest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
+	undo = mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
 		if resp.SessionID == 0 { // only the comparison fetches without a session
 			resp.Topics[0].Partitions[0].ErrorCode = kerr.KafkaStorageError.Code
 		}
 	})
-	r.edit(func(p *linktest.Partition) { p.Write("a", "a"); compact(p, 0, 3) })
+	r.edit(func(p *mirrortest.Partition) { p.Write("a", "a"); compact(p, 0, 3) })
 	r.awaitProblem("failed to compare keys")
 	return undo
 }
 
 func TestKeyComparisonFindsBrokerAtNewAddress(t *testing.T) {
-	r := newFixture(t, nil, func(st *linktest.State) { st.Topics["t"].Partitions[0].Leader = 1 })
+	r := newFixture(t, nil, func(st *mirrortest.State) { st.Topics["t"].Partitions[0].Leader = 1 })
 	undo := r.stallComparison()
 	testkit.Eventually(t, "a suspicion", func() bool { return mirror.StaleKeyRiskOf(r.StoredPartition("t", 0)).Unchecked })
 	r.source.ChangeAddress(1)
@@ -64,8 +64,8 @@ func TestStaleKeyRiskSurvivesPauseAndIsClearedByComparison(t *testing.T) {
 func TestTrimPastUncopiedRecordsOfATopicThatOnlyTheSourceCompacts(t *testing.T) {
 	r := newFixture(t, nil, nil)
 	r.beginOutage()
-	r.source.WithState(func(st *linktest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact,delete" })
-	r.edit(func(p *linktest.Partition) { p.Write("d", "c"); p.Start = 4 })
+	r.source.WithState(func(st *mirrortest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact,delete" })
+	r.edit(func(p *mirrortest.Partition) { p.Write("d", "c"); p.Start = 4 })
 	r.source.SetDown(false)
 	testkit.Eventually(t, "a suspicion of the keys a and b", func() bool {
 		return mirror.StaleKeyRiskOf(r.StoredPartition("t", 0)) == mirror.StaleKeyRisk{At: 2}
@@ -73,9 +73,9 @@ func TestTrimPastUncopiedRecordsOfATopicThatOnlyTheSourceCompacts(t *testing.T) 
 }
 
 func TestRecordsHeldBackBySourceAreNotTreatedAsGap(t *testing.T) {
-	r := newFixture(t, nil, func(st *linktest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
+	r := newFixture(t, nil, func(st *mirrortest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
 	probes := 0
-	linktest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
+	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
 		if resp.SessionID == 0 {
 			probes++
 		}
@@ -95,17 +95,17 @@ func TestRecordsHeldBackBySourceAreNotTreatedAsGap(t *testing.T) {
 }
 
 func TestSlowTieredReadAtSourceIsNotTreatedAsGap(t *testing.T) {
-	r := newFixture(t, nil, func(st *linktest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
-	linktest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
+	r := newFixture(t, nil, func(st *mirrortest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
+	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
 		for _, topic := range resp.Topics {
 			topic.Partitions[0].RecordBatches = nil
 		}
 	})
-	linktest.Intercept(r.source, func(_ int32, resp *kmsg.ListOffsetsResponse) {
+	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.ListOffsetsResponse) {
 		resp.Topics[0].Partitions[0].Offset = 4 // the first offset on the source's disk
 	})
 	asked := func() (n int) { // a report on the progress may ask for other offsets
-		for _, req := range linktest.Requests[*kmsg.ListOffsetsRequest](r.source) {
+		for _, req := range mirrortest.Requests[*kmsg.ListOffsetsRequest](r.source) {
 			if req.Topics[0].Partitions[0].Timestamp == -4 {
 				n++
 			}
@@ -119,8 +119,8 @@ func TestSlowTieredReadAtSourceIsNotTreatedAsGap(t *testing.T) {
 }
 
 func TestEmptyResponsesOfOverloadedSourceAreNotTreatedAsGap(t *testing.T) {
-	r := newFixture(t, nil, func(st *linktest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
-	undo := linktest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
+	r := newFixture(t, nil, func(st *mirrortest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
+	undo := mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
 		for _, topic := range resp.Topics {
 			topic.Partitions[0].RecordBatches = nil
 		}
@@ -137,14 +137,14 @@ func TestEmptyResponsesOfOverloadedSourceAreNotTreatedAsGap(t *testing.T) {
 }
 
 func TestRecordThatAppearsAtAFilledOffsetFailsThePartition(t *testing.T) {
-	r := newFixture(t, nil, func(st *linktest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
+	r := newFixture(t, nil, func(st *mirrortest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
 	var all []batch.Batch
-	r.edit(func(p *linktest.Partition) {
+	r.edit(func(p *mirrortest.Partition) {
 		p.Write("d")
 		all = slices.Clone(p.Batches)
 		compact(p, 3)
 	})
 	r.AwaitCopied("t", 0, 4)
-	r.edit(func(p *linktest.Partition) { p.Batches = all })
+	r.edit(func(p *mirrortest.Partition) { p.Batches = all })
 	testkit.Eventually(t, "the failure", func() bool { return r.StoredPartition("t", 0).Cause == metadata.MirrorDiverged })
 }

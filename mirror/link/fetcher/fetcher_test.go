@@ -19,38 +19,38 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	linktest.SetParallelism()
+	mirrortest.SetParallelism()
 	goleak.VerifyTestMain(m)
 }
 
 type fixture struct {
-	*linktest.Destination
+	*mirrortest.Destination
 	t      *testing.T
-	source *linktest.Source
+	source *mirrortest.Source
 }
 
 // newFixture mirrors the topic t, whose one partition has three records, and waits for the copy.
 // prepare may change the source first. Both arguments may be nil.
-func newFixture(t *testing.T, settings map[string]string, prepare func(*linktest.State)) fixture {
+func newFixture(t *testing.T, settings map[string]string, prepare func(*mirrortest.State)) fixture {
 	t.Parallel()
-	r := fixture{t: t, source: linktest.NewSource(t)}
-	r.source.WithState(func(st *linktest.State) {
+	r := fixture{t: t, source: mirrortest.NewSource(t)}
+	r.source.WithState(func(st *mirrortest.State) {
 		st.AddTopic("t", 1).Partitions[0].Write("a", "b", "c")
 		if prepare != nil {
 			prepare(st)
 		}
 	})
-	r.Destination = linktest.NewDestination(t, settings)
+	r.Destination = mirrortest.NewDestination(t, settings)
 	r.AddMirror(r.source, nil)
 	r.AwaitCopied("t", 0, 3)
 	return r
 }
 
 // secondTopic adds the empty topic u, which shares the leader and the fetch session of t.
-func secondTopic(st *linktest.State) { st.AddTopic("u", 1) }
+func secondTopic(st *mirrortest.State) { st.AddTopic("u", 1) }
 
 // edit changes the partition t-0 at the source.
-func (r fixture) edit(f func(*linktest.Partition)) { r.source.WithPartition("t", 0, f) }
+func (r fixture) edit(f func(*mirrortest.Partition)) { r.source.WithPartition("t", 0, f) }
 
 // beginOutage takes the source down, and waits until the fetcher has noticed.
 func (r fixture) beginOutage() {
@@ -86,10 +86,10 @@ func (r fixture) wantFailure(cause metadata.MirrorFailureCause, at int64, anew b
 }
 
 func TestBatchesArriveUnchangedFromEachLeader(t *testing.T) {
-	r := newFixture(t, nil, func(st *linktest.State) { st.AddTopic("wide", 2) })
+	r := newFixture(t, nil, func(st *mirrortest.State) { st.AddTopic("wide", 2) })
 	for index := range 2 {
 		var want []byte
-		r.source.WithPartition("wide", index, func(p *linktest.Partition) {
+		r.source.WithPartition("wide", index, func(p *mirrortest.Partition) {
 			p.Write("x")
 			p.Elect(p.Leader)
 			p.Write(strings.Repeat("y", 1+index))
@@ -108,9 +108,9 @@ func TestBatchesArriveUnchangedFromEachLeader(t *testing.T) {
 
 func TestIdlePartitionsAreOmittedFromFetchesAndStayCaughtUp(t *testing.T) {
 	r := newFixture(t, nil, nil)
-	linktest.AwaitRequests[*kmsg.FetchRequest](r.source, 3)
+	mirrortest.AwaitRequests[*kmsg.FetchRequest](r.source, 3)
 	before := r.Progress("t", 0).RespondedAt
-	for _, req := range linktest.AwaitRequests[*kmsg.FetchRequest](r.source, 3) {
+	for _, req := range mirrortest.AwaitRequests[*kmsg.FetchRequest](r.source, 3) {
 		if req.SessionEpoch <= 0 || len(req.Topics) > 0 || req.MaxWaitMillis == 0 {
 			t.Fatalf("an idle mirror sent %+v, want an incremental fetch that waits and names nothing", req)
 		}
@@ -128,19 +128,19 @@ func TestEvictedFetchSessionIsReplaced(t *testing.T) {
 }
 
 func TestSourceWithoutTopicIDsIsFetchedByName(t *testing.T) {
-	r := newFixture(t, nil, func(st *linktest.State) { st.Topics["t"].ID = uuid.UUID{} })
-	if first := linktest.Requests[*kmsg.FetchRequest](r.source)[0]; first.Topics[0].Topic != "t" {
+	r := newFixture(t, nil, func(st *mirrortest.State) { st.Topics["t"].ID = uuid.UUID{} })
+	if first := mirrortest.Requests[*kmsg.FetchRequest](r.source)[0]; first.Topics[0].Topic != "t" {
 		t.Errorf("the first fetch was %+v", first)
 	}
 }
 
 func TestFetcherFollowsLeaderElectionsAtSource(t *testing.T) {
 	r := newFixture(t, nil, nil)
-	r.edit(func(p *linktest.Partition) { p.Elect(-1) })
+	r.edit(func(p *mirrortest.Partition) { p.Elect(-1) })
 	r.awaitProblem("no leader")
-	r.edit(func(p *linktest.Partition) { p.Elect(1); p.Write("d") })
+	r.edit(func(p *mirrortest.Partition) { p.Elect(1); p.Write("d") })
 	r.AwaitCopied("t", 0, 4)
-	r.edit(func(p *linktest.Partition) { p.Epoch = 5000; p.Write("e") }) // above the local epoch
+	r.edit(func(p *mirrortest.Partition) { p.Epoch = 5000; p.Write("e") }) // above the local epoch
 	r.AwaitCopied("t", 0, 5)
 	if local, _ := r.Quorum.Image().Topic("t"); local.Partitions[0].LeaderEpoch <= 5000 {
 		t.Errorf("the local leader epoch is %d, below a copied batch's", local.Partitions[0].LeaderEpoch)
@@ -149,29 +149,29 @@ func TestFetcherFollowsLeaderElectionsAtSource(t *testing.T) {
 
 func TestFetcherLeavesDeposedLeaderThatStillResponds(t *testing.T) {
 	r := newFixture(t, nil, nil)
-	linktest.Intercept(r.source, func(broker int32, resp *kmsg.FetchResponse) {
+	mirrortest.Intercept(r.source, func(broker int32, resp *kmsg.FetchResponse) {
 		if broker == 0 {
 			resp.Topics = nil
 		}
 	})
-	r.edit(func(p *linktest.Partition) { p.Elect(1); p.Write("d") })
+	r.edit(func(p *mirrortest.Partition) { p.Elect(1); p.Write("d") })
 	r.AwaitCopied("t", 0, 4)
 }
 
 func TestFailingPartitionDoesNotBlockOthers(t *testing.T) {
 	r := newFixture(t, nil, secondTopic)
-	r.edit(func(p *linktest.Partition) { p.Err = kerr.KafkaStorageError; p.Write("d") })
+	r.edit(func(p *mirrortest.Partition) { p.Err = kerr.KafkaStorageError; p.Write("d") })
 	r.awaitProblem("KAFKA_STORAGE_ERROR")
 	r.source.Write("u", 0, "x")
 	r.AwaitCopied("u", 0, 1)
-	r.edit(func(p *linktest.Partition) { p.Err = nil })
+	r.edit(func(p *mirrortest.Partition) { p.Err = nil })
 	r.AwaitCopied("t", 0, 4)
 }
 
 func TestCorruptBatchIsFetchedAgain(t *testing.T) {
 	r := newFixture(t, nil, nil)
-	flip := func(p *linktest.Partition) { p.Batches[3][len(p.Batches[3])-2] ^= 1 }
-	r.edit(func(p *linktest.Partition) { p.Write("d"); flip(p) })
+	flip := func(p *mirrortest.Partition) { p.Batches[3][len(p.Batches[3])-2] ^= 1 }
+	r.edit(func(p *mirrortest.Partition) { p.Write("d"); flip(p) })
 	r.awaitProblem("cannot copy the source's records starting at offset 3")
 	r.wantEnd(3)
 	r.edit(flip)
@@ -180,20 +180,20 @@ func TestCorruptBatchIsFetchedAgain(t *testing.T) {
 
 func TestUncleanElectionFailsThePartition(t *testing.T) {
 	r := newFixture(t, nil, nil)
-	r.edit(func(p *linktest.Partition) { p.Truncate(2); p.Elect(1); p.Write("x", "y") })
+	r.edit(func(p *mirrortest.Partition) { p.Truncate(2); p.Elect(1); p.Write("x", "y") })
 	r.wantFailure(metadata.MirrorDiverged, 2, false)
 }
 
 func TestSourceLogShorterThanLocalLogFailsPartition(t *testing.T) {
 	r := newFixture(t, nil, nil)
-	r.edit(func(p *linktest.Partition) { p.Truncate(1) })
+	r.edit(func(p *mirrortest.Partition) { p.Truncate(1) })
 	r.wantFailure(metadata.MirrorDiverged, 1, false)
 }
 
 func TestRecordsReplacedDuringAnOutageFailThePartition(t *testing.T) {
 	r := newFixture(t, nil, nil)
 	r.beginOutage()
-	r.edit(func(p *linktest.Partition) { p.Truncate(2); p.Write("x", "y") }) // in the same epoch
+	r.edit(func(p *mirrortest.Partition) { p.Truncate(2); p.Write("x", "y") }) // in the same epoch
 	r.source.SetDown(false)
 	r.wantFailure(metadata.MirrorDiverged, 0, true)
 }
@@ -209,14 +209,14 @@ func TestMirroringResumesAfterSourceOutage(t *testing.T) {
 
 func TestRecordsDeletedBeforeTheyWereCopiedAreCounted(t *testing.T) {
 	r := newFixture(t, nil, nil)
-	r.edit(func(p *linktest.Partition) { p.Write("d", "e", "f"); p.Start = 5 })
+	r.edit(func(p *mirrortest.Partition) { p.Write("d", "e", "f"); p.Start = 5 })
 	r.AwaitCopied("t", 0, 6)
 	testkit.Eventually(t, "two missed records in the metadata", func() bool { return r.StoredPartition("t", 0).Missed == 2 })
 }
 
 func TestLogStartWaitsForTheDeleteDelay(t *testing.T) {
 	r := newFixture(t, nil, nil)
-	r.edit(func(p *linktest.Partition) { p.Start = 2 })
+	r.edit(func(p *mirrortest.Partition) { p.Start = 2 })
 	testkit.Eventually(t, "a pending log start", func() bool { return r.StoredPartition("t", 0).PendingStart == 2 })
 	if p := r.Progress("t", 0); p.Start != 0 || p.PendingStart != 2 {
 		t.Errorf("the log starts at %d with %d pending, want 0 and 2", p.Start, p.PendingStart)
@@ -225,26 +225,26 @@ func TestLogStartWaitsForTheDeleteDelay(t *testing.T) {
 
 func TestLogStartFollowsAfterTheDeleteDelay(t *testing.T) {
 	r := newFixture(t, map[string]string{"karst.mirror.delete.delay.ms": "1"}, nil)
-	r.edit(func(p *linktest.Partition) { p.Start = 2 })
+	r.edit(func(p *mirrortest.Partition) { p.Start = 2 })
 	testkit.Eventually(t, "the log start to move", func() bool { return r.Progress("t", 0).Start == 2 })
 }
 
 func TestCompactedTailOfSourceIsCoveredByFiller(t *testing.T) {
-	r := newFixture(t, nil, func(st *linktest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
-	r.edit(func(p *linktest.Partition) { p.End = 7 }) // the offsets from 3 on have no batch
+	r := newFixture(t, nil, func(st *mirrortest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
+	r.edit(func(p *mirrortest.Partition) { p.End = 7 }) // the offsets from 3 on have no batch
 	r.AwaitCopied("t", 0, 7)
 }
 
 func TestThrottledResponsesDoNotResetTimeLag(t *testing.T) {
 	r := newFixture(t, nil, nil)
-	linktest.Intercept(r.source, func(_ int32, resp *kmsg.ListOffsetsResponse) { resp.Topics = nil }) // nor do these
-	undo := linktest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
+	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.ListOffsetsResponse) { resp.Topics = nil }) // nor do these
+	undo := mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
 		resp.ThrottleMillis, resp.Topics = 1, nil
 	})
 	r.source.Write("t", 0, "d")
-	linktest.AwaitRequests[*kmsg.FetchRequest](r.source, 2)
+	mirrortest.AwaitRequests[*kmsg.FetchRequest](r.source, 2)
 	before := r.Progress("t", 0).RespondedAt
-	linktest.AwaitRequests[*kmsg.FetchRequest](r.source, 3)
+	mirrortest.AwaitRequests[*kmsg.FetchRequest](r.source, 3)
 	if after := r.Progress("t", 0).RespondedAt; !after.Equal(before) {
 		t.Errorf("throttled responses moved the time of the last answer by %v", after.Sub(before))
 	}
@@ -254,7 +254,7 @@ func TestThrottledResponsesDoNotResetTimeLag(t *testing.T) {
 
 func TestRateLimitBoundsTheSizeOfFetches(t *testing.T) {
 	r := newFixture(t, map[string]string{"mirror.replication.throttled.rate": "40000"}, nil)
-	for _, req := range linktest.Requests[*kmsg.FetchRequest](r.source) {
+	for _, req := range mirrortest.Requests[*kmsg.FetchRequest](r.source) {
 		if req.MaxBytes != 10000 {
 			t.Fatalf("a fetch asks for %d bytes, want a quarter of the rate", req.MaxBytes)
 		}
@@ -266,10 +266,10 @@ func TestMissingPermissionIsShownUntilItIsGranted(t *testing.T) {
 	for _, op := range []kmsg.ACLOperation{kmsg.ACLOperationRead, kmsg.ACLOperationDescribe} {
 		t.Run(op.String(), func(t *testing.T) {
 			r := newFixture(t, nil, nil)
-			r.source.WithState(func(st *linktest.State) { st.Topics["t"].Denied = []kmsg.ACLOperation{op} })
+			r.source.WithState(func(st *mirrortest.State) { st.Topics["t"].Denied = []kmsg.ACLOperation{op} })
 			r.source.Write("t", 0, "d")
 			r.awaitProblem("TOPIC_AUTHORIZATION_FAILED")
-			r.source.WithState(func(st *linktest.State) { st.Topics["t"].Denied = nil })
+			r.source.WithState(func(st *mirrortest.State) { st.Topics["t"].Denied = nil })
 			r.AwaitCopied("t", 0, 4)
 		})
 	}
@@ -278,7 +278,7 @@ func TestMissingPermissionIsShownUntilItIsGranted(t *testing.T) {
 func TestNothingIsCopiedFromAnotherCluster(t *testing.T) {
 	r := newFixture(t, nil, nil)
 	r.beginOutage()
-	r.source.WithState(func(st *linktest.State) { st.ClusterID = "other" })
+	r.source.WithState(func(st *mirrortest.State) { st.ClusterID = "other" })
 	r.source.Write("t", 0, "d")
 	r.source.SetDown(false)
 	r.awaitProblem("belongs to cluster other")
@@ -287,20 +287,20 @@ func TestNothingIsCopiedFromAnotherCluster(t *testing.T) {
 
 func TestRecreatedSourceTopicFailsPartition(t *testing.T) {
 	r := newFixture(t, nil, nil)
-	r.source.WithState(func(st *linktest.State) { st.AddTopic("t", 1).Partitions[0].Write("w", "x", "y", "z") })
+	r.source.WithState(func(st *mirrortest.State) { st.AddTopic("t", 1).Partitions[0].Write("w", "x", "y", "z") })
 	r.wantFailure(metadata.MirrorTopicGone, 0, true)
 }
 
 func TestStaleMetadataWithoutTopicDoesNotFailPartition(t *testing.T) {
 	r := newFixture(t, nil, nil)
 	stale := 2 // the first takes the partition from its session, the second begins the grace period
-	linktest.Intercept(r.source, func(_ int32, resp *kmsg.MetadataResponse) {
+	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.MetadataResponse) {
 		if len(resp.Topics) == 1 && stale > 0 {
 			stale--
 			resp.Topics[0].ErrorCode, resp.Topics[0].Partitions = kerr.UnknownTopicOrPartition.Code, nil
 		}
 	})
-	linktest.AwaitRequests[*kmsg.MetadataRequest](r.source, 3)
+	mirrortest.AwaitRequests[*kmsg.MetadataRequest](r.source, 3)
 	r.source.Write("t", 0, "d")
 	r.AwaitCopied("t", 0, 4)
 }
@@ -316,7 +316,7 @@ func TestPausedTopicLeavesTheFetchSession(t *testing.T) {
 	}
 	r.Propose(pause.Change)
 	testkit.Eventually(t, "a fetch that drops t", func() bool {
-		return slices.ContainsFunc(linktest.Requests[*kmsg.FetchRequest](r.source), func(req *kmsg.FetchRequest) bool {
+		return slices.ContainsFunc(mirrortest.Requests[*kmsg.FetchRequest](r.source), func(req *kmsg.FetchRequest) bool {
 			return len(req.ForgottenTopics) > 0 && req.ForgottenTopics[0].TopicID == target.Topics[0].SourceID
 		})
 	})
@@ -355,7 +355,7 @@ func TestLagStaysAccurateUnderRateLimit(t *testing.T) {
 
 	// A failover needs the lag of a source that was lost while nobody asked for the status.
 	r.source.Write("u", 0, "y")
-	linktest.AwaitRequests[*kmsg.ListOffsetsRequest](r.source, 2)
+	mirrortest.AwaitRequests[*kmsg.ListOffsetsRequest](r.source, 2)
 	r.source.SetDown(true)
 	r.wantLag("u", 2)
 }
@@ -363,7 +363,7 @@ func TestLagStaysAccurateUnderRateLimit(t *testing.T) {
 func TestLagStaysAccurateUnderSourceQuota(t *testing.T) {
 	r := newFixture(t, nil, nil)
 	var throttled atomic.Bool
-	linktest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
+	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
 		resp.ThrottleMillis, resp.Topics = 600_000, nil
 		throttled.Store(true)
 	})
@@ -372,7 +372,7 @@ func TestLagStaysAccurateUnderSourceQuota(t *testing.T) {
 	// While that response is in transit, the fetcher expects it to report new records, and does
 	// not ask for the end offsets. One ListOffsets request may have begun before the fetch, but a
 	// second one shows that the response has arrived.
-	listings := func() int { return len(linktest.Requests[*kmsg.ListOffsetsRequest](r.source)) }
+	listings := func() int { return len(mirrortest.Requests[*kmsg.ListOffsetsRequest](r.source)) }
 	before := listings()
 	testkit.Eventually(t, "the fetcher to notice the quota", func() bool {
 		r.Progress("t", 0)

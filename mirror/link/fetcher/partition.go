@@ -176,18 +176,18 @@ func (p *partition) backOff(now time.Time, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.follower.Recheck()
-	p.mu.retryAt = now.Add(tick.Backoff{First: minBackoff, Max: maxBackoff}.Delay(p.mu.attempts))
+	p.mu.retryAt = now.Add(timeutil.Backoff{First: minBackoff, Max: maxBackoff}.Delay(p.mu.attempts))
 	p.mu.attempts, p.mu.problem = p.mu.attempts+1, err
 	p.reportOutcome(err)
 }
 
 func (p *partition) reportOutcome(err error) {
-	p.source.set.o.Failures.Report(failing.Task{
-		Kind: failing.Mirrors, Topic: p.key.topic, Partition: p.key.index, Owner: p, Grace: failing.FailoverGrace,
+	p.source.set.o.Failures.Report(taskhealth.Task{
+		Kind: taskhealth.Mirrors, Topic: p.key.topic, Partition: p.key.index, Owner: p, Grace: taskhealth.FailoverGrace,
 	}, err)
 }
 
-// Ended implements failing.Owner. It reports whether this partition object is no longer in use, so
+// Ended implements taskhealth.Owner. It reports whether this partition object is no longer in use, so
 // that its last error no longer matters.
 func (p *partition) Ended() bool { return p.ended.Load() || p.source.stopped.Load() }
 

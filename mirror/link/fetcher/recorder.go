@@ -49,7 +49,7 @@ func (r *recorder) run(ctx context.Context) {
 			for p := range parts {
 				r.unsettled[p] = struct{}{}
 			}
-			parts, recheckAt = r.unsettled, now.Add(tick.UntilTick(now, recordInterval))
+			parts, recheckAt = r.unsettled, now.Add(timeutil.UntilTick(now, recordInterval))
 		}
 		for p := range parts {
 			if report, differs := r.reconcile(ctx, now, p); differs {
@@ -57,9 +57,9 @@ func (r *recorder) run(ctx context.Context) {
 			}
 		}
 		r.propose(ctx, reports)
-		tick.Sleep(ctx.Done(), recordLinger)
+		timeutil.Sleep(ctx.Done(), recordLinger)
 		if len(r.unsettled) > 0 {
-			tick.SleepOrWake(ctx.Done(), r.inbox.wake, time.Until(recheckAt))
+			timeutil.SleepOrWake(ctx.Done(), r.inbox.wake, time.Until(recheckAt))
 			continue
 		}
 		select {

@@ -73,11 +73,11 @@ func (r *router) run(ctx context.Context) {
 			refreshAt, due = now.Add(r.source.settings.Refresh), r.appendRouted(due)
 		}
 		if len(due) == 0 {
-			tick.SleepOrWake(ctx.Done(), r.inbox.wake, next.Sub(now))
+			timeutil.SleepOrWake(ctx.Done(), r.inbox.wake, next.Sub(now))
 			continue
 		}
 		r.route(ctx, due)
-		tick.Sleep(ctx.Done(), minBackoff) // partitions handed back meanwhile share the next request
+		timeutil.Sleep(ctx.Done(), minBackoff) // partitions handed back meanwhile share the next request
 	}
 }
 

@@ -177,7 +177,7 @@ func (s *session) checkAndFetch(ctx context.Context) error {
 	}
 	if len(s.todo) == len(s.entries) { // no partition can be fetched now
 		s.remote.restart()
-		tick.Sleep(ctx.Done(), blockedWait)
+		timeutil.Sleep(ctx.Done(), blockedWait)
 		return nil
 	}
 	return s.fetch(ctx, changed, wait)

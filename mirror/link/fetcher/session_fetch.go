@@ -167,7 +167,7 @@ func fetchRequest(entries []*entry, maxBytes int32) *kmsg.FetchRequest {
 func (s *session) send(ctx context.Context, req *kmsg.FetchRequest) (*kmsg.FetchResponse, int, error) {
 	var sent kmsg.Request = req
 	if s.sessionKey.byName {
-		sent = remote.FetchByName{FetchRequest: req}
+		sent = sourcecluster.FetchByName{FetchRequest: req}
 	}
 	raw, err := s.broker().Request(ctx, sent)
 	resp, _ := raw.(*kmsg.FetchResponse)
@@ -210,13 +210,13 @@ func (s *session) handleFetchResponse(ctx context.Context, resp *kmsg.FetchRespo
 // eachFetched calls do for the partitions of a response that the session still has.
 func (s *session) eachFetched(resp *kmsg.FetchResponse, do func(*entry, *kmsg.FetchResponseTopicPartition)) {
 	for _, t := range resp.Topics {
-		if resp.Version > remote.LastNamedFetch {
+		if resp.Version > sourcecluster.LastNamedFetch {
 			t.Topic = s.names[t.TopicID]
 		}
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
 			e := s.entries[key{t.Topic, p.Partition}]
-			if e != nil && e.listed && (resp.Version <= remote.LastNamedFetch || e.id == t.TopicID) {
+			if e != nil && e.listed && (resp.Version <= sourcecluster.LastNamedFetch || e.id == t.TopicID) {
 				do(e, p)
 			}
 		}

@@ -46,15 +46,15 @@ type Options struct {
 	Cutoff    func(time.Duration) time.Time // see mirror.EffectiveDelay
 	Memory    *memory.Pool
 	Logger    *slog.Logger
-	Failures  *failing.Tracker
+	Failures  *taskhealth.Tracker
 }
 
 // Set runs the fetchers of all mirrors on this broker. Without a mirror it only waits for changes
 // of the metadata.
 type Set struct {
 	o        Options
-	throttle pace.Limiter // mirror.replication.throttled.rate, for all mirrors together
-	rate     atomic.Int64 // the throttle's rate, in bytes per second
+	throttle ratelimit.Limiter // mirror.replication.throttled.rate, for all mirrors together
+	rate     atomic.Int64      // the throttle's rate, in bytes per second
 	settings config.Mirror
 
 	mu struct {
@@ -65,7 +65,7 @@ type Set struct {
 
 // New returns a Set that does nothing until Run is called.
 func New(o Options) *Set {
-	s := &Set{o: o, throttle: pace.Limiter{Burst: 100 * time.Millisecond}}
+	s := &Set{o: o, throttle: ratelimit.Limiter{Burst: 100 * time.Millisecond}}
 	s.mu.sources = map[string]*source{}
 	return s
 }

@@ -93,7 +93,7 @@ func (s *source) connect() error {
 		return err
 	}
 	s.filters, s.followsStart = filters, filters.FollowsLogStart()
-	plain, err := dial.Open(s.settings.Key, s.rawSettings)
+	plain, err := clientauth.Open(s.settings.Key, s.rawSettings)
 	if err != nil {
 		return err
 	}
@@ -101,9 +101,9 @@ func (s *source) connect() error {
 	if err != nil {
 		return err
 	}
-	opts = append(opts, kgo.ClientID(private.MirrorClientID), kgo.DisableClientMetrics(), kgo.RequestRetries(2),
+	opts = append(opts, kgo.ClientID(kctlmsg.MirrorClientID), kgo.DisableClientMetrics(), kgo.RequestRetries(2),
 		kgo.RequestTimeoutOverhead(requestTimeout), kgo.BrokerMaxReadBytes(maxResponseBytes),
-		dial.WarnTo(func(text string) { s.logger.Warn(text) }))
+		clientauth.WarnTo(func(text string) { s.logger.Warn(text) }))
 	for range s.settings.Fetchers {
 		c, err := kgo.NewClient(opts...)
 		if err != nil {
@@ -120,8 +120,8 @@ func (s *source) connect() error {
 
 func (s *source) start(ctx context.Context) {
 	ctx, s.cancel = context.WithCancel(ctx)
-	s.set.o.Failures.Report(failing.Task{
-		Kind: failing.Mirrors, Name: "mirror " + s.name, Owner: failing.Until(ctx),
+	s.set.o.Failures.Report(taskhealth.Task{
+		Kind: taskhealth.Mirrors, Name: "mirror " + s.name, Owner: taskhealth.Until(ctx),
 	}, s.connectErr)
 	if s.connectErr == nil {
 		s.running.Go(func() { s.router.run(ctx) })
@@ -231,7 +231,7 @@ func (b *inbox) put(p *partition) {
 	}
 	b.mu.parts[p] = struct{}{}
 	b.mu.Unlock()
-	tick.Wake(b.wake)
+	timeutil.Wake(b.wake)
 }
 
 func (b *inbox) take() map[*partition]struct{} {

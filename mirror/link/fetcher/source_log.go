@@ -102,7 +102,7 @@ func (s *session) refreshCleanup(ctx context.Context, due []*entry) error {
 }
 
 func readCleanup(ctx context.Context, from kmsg.Requestor, topics []string) (map[string]mirror.SourceCleanup, error) {
-	read, err := remote.Settings(ctx, from, kmsg.ConfigResourceTypeTopic, topics, mirror.CleanupSettings()...)
+	read, err := sourcecluster.Settings(ctx, from, kmsg.ConfigResourceTypeTopic, topics, mirror.CleanupSettings()...)
 	cleanup := make(map[string]mirror.SourceCleanup, len(read))
 	for topic, settings := range read {
 		values := map[string]string{}

@@ -1,8 +1,8 @@
-// Package gauges shows the status of mirrors as Prometheus metrics.
+// Package mirrormetrics shows the status of mirrors as Prometheus metrics.
 //
 // The values are those of `kctl mirror status`. Gathering them asks every broker, so only one
 // broker reports them. An unknown value has no series: a lag of 0 would be read as "caught up".
-package gauges
+package mirrormetrics
 
 import (
 	"context"
@@ -53,7 +53,7 @@ var (
 
 // Collector is a Prometheus collector made from a function that returns the status of the mirrors.
 // The function should return none on every broker but the one that reports them.
-type Collector func(context.Context) []private.Mirror
+type Collector func(context.Context) []kctlmsg.Mirror
 
 // Describe implements prometheus.Collector.
 func (Collector) Describe(out chan<- *prometheus.Desc) {
@@ -85,9 +85,9 @@ func (status Collector) Collect(out chan<- prometheus.Metric) {
 // gauge reports one value of a mirror. It drops a negative value, which stands for "unknown".
 type gauge func(d *prometheus.Desc, value float64, labels ...string)
 
-func (g gauge) mirror(m private.Mirror) {
+func (g gauge) mirror(m kctlmsg.Mirror) {
 	g(state, 1, m.State)
-	g(unknown, count(m.Topics, func(t private.MirrorTopic) bool { return !t.Ended() && t.LagRecords < 0 }))
+	g(unknown, count(m.Topics, func(t kctlmsg.MirrorTopic) bool { return !t.Ended() && t.LagRecords < 0 }))
 	if len(mirror.Obstacles(m, 0)) > 0 {
 		g(caughtUp, 0)
 	} else if !mirror.HasEnded(m.State) {
@@ -110,7 +110,7 @@ func (g gauge) mirror(m private.Mirror) {
 	}
 }
 
-func (g gauge) topic(t private.MirrorTopic) {
+func (g gauge) topic(t kctlmsg.MirrorTopic) {
 	if t.Ended() {
 		g(late, float64(t.LateRecords), t.Name)
 		return
@@ -118,8 +118,8 @@ func (g gauge) topic(t private.MirrorTopic) {
 	g(lag, float64(t.LagRecords), t.Name)
 	g(timeLag, float64(t.LagMs)/1000, t.Name)
 	g(missed, float64(t.Missed()), t.Name)
-	g(failed, count(t.Partitions, func(p private.MirrorPartition) bool { return p.State == private.StateFailed }), t.Name)
-	g(pending, count(t.Pending, func(p private.MirrorPendingDeletion) bool { return p.Setting != "" }), t.Name)
+	g(failed, count(t.Partitions, func(p kctlmsg.MirrorPartition) bool { return p.State == kctlmsg.StateFailed }), t.Name)
+	g(pending, count(t.Pending, func(p kctlmsg.MirrorPendingDeletion) bool { return p.Setting != "" }), t.Name)
 	var unexpired int64
 	for _, p := range mirror.PendingTrims(t) {
 		unexpired += p.Unexpired

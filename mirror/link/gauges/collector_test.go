@@ -1,4 +1,4 @@
-package gauges
+package mirrormetrics
 
 import (
 	"context"
@@ -14,34 +14,34 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-var unknownLag = private.MirrorLag{LagRecords: -1, LagMs: -1, LeftMs: -1}
+var unknownLag = kctlmsg.MirrorLag{LagRecords: -1, LagMs: -1, LeftMs: -1}
 
-var mirrors = []private.Mirror{
+var mirrors = []kctlmsg.Mirror{
 	{
-		Name: "down", State: private.StateFailed, SourceError: "refused", MirrorLag: unknownLag,
-		Skipped: []private.MirrorNote{{Kind: private.NoteNotMirrored}, {}},
-		Topics: []private.MirrorTopic{{
-			Name: "a", State: private.StateFailed, MirrorLag: unknownLag,
-			Partitions: []private.MirrorPartition{{State: private.StateFailed}, {State: private.StateMirroring, Missed: 4}},
-			Pending:    []private.MirrorPendingDeletion{{Setting: "retention.ms"}, {Start: 7, Unexpired: 6}, {Start: 9}},
+		Name: "down", State: kctlmsg.StateFailed, SourceError: "refused", MirrorLag: unknownLag,
+		Skipped: []kctlmsg.MirrorNote{{Kind: kctlmsg.NoteNotMirrored}, {}},
+		Topics: []kctlmsg.MirrorTopic{{
+			Name: "a", State: kctlmsg.StateFailed, MirrorLag: unknownLag,
+			Partitions: []kctlmsg.MirrorPartition{{State: kctlmsg.StateFailed}, {State: kctlmsg.StateMirroring, Missed: 4}},
+			Pending:    []kctlmsg.MirrorPendingDeletion{{Setting: "retention.ms"}, {Start: 7, Unexpired: 6}, {Start: 9}},
 		}},
 	},
 	{
-		Name: "live", State: private.StateMirroring,
+		Name: "live", State: kctlmsg.StateMirroring,
 		LagRecords: 9, BytesPerSecond: 100, LeftMs: 500,
-		MissingPermissions: make([]private.MirrorNote, 2),
-		Topics: []private.MirrorTopic{
-			{Name: "b", State: private.StateMirroring, LagRecords: 9, LagMs: 1500},
+		MissingPermissions: make([]kctlmsg.MirrorNote, 2),
+		Topics: []kctlmsg.MirrorTopic{
+			{Name: "b", State: kctlmsg.StateMirroring, LagRecords: 9, LagMs: 1500},
 		},
 	},
-	{Name: "moved", State: private.StateStopped, SourceError: "switched off", Topics: []private.MirrorTopic{
-		{Name: "c", State: private.StateStopped, LateRecords: 3},
+	{Name: "moved", State: kctlmsg.StateStopped, SourceError: "switched off", Topics: []kctlmsg.MirrorTopic{
+		{Name: "c", State: kctlmsg.StateStopped, LateRecords: 3},
 	}},
 }
 
 func scrape(t *testing.T) (series map[string]string) {
 	registry := prometheus.NewPedanticRegistry()
-	registry.MustRegister(Collector(func(context.Context) []private.Mirror { return mirrors }))
+	registry.MustRegister(Collector(func(context.Context) []kctlmsg.Mirror { return mirrors }))
 	families, err := registry.Gather()
 	if err != nil {
 		t.Fatal(err)

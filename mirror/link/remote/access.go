@@ -1,4 +1,4 @@
-package remote
+package sourcecluster
 
 import (
 	"cmp"
@@ -136,12 +136,12 @@ func Users(ctx context.Context, source *kgo.Client) mirror.Fact[[]string] {
 // Origins asks the source what it has copied from this cluster. A source that cannot or may not
 // tell gives origins that are not Known, and no error. An error means that another attempt may give
 // an answer. Karst offers the request only to a client whose software name is kctl.
-func Origins(ctx context.Context, source *kgo.Client, q private.OriginsRequest) (mirror.Origins, error) {
-	if versions, err := ReadAPIVersions(ctx, source); !versions.Supports(private.MirrorOriginsKey) {
+func Origins(ctx context.Context, source *kgo.Client, q kctlmsg.OriginsRequest) (mirror.Origins, error) {
+	if versions, err := ReadAPIVersions(ctx, source); !versions.Supports(kctlmsg.MirrorOriginsKey) {
 		return mirror.Origins{}, err
 	}
-	resp, err := private.MirrorOrigins.Call(ctx, source, q)
-	if errors.As(err, new(*private.DeniedError)) {
+	resp, err := kctlmsg.MirrorOrigins.Call(ctx, source, q)
+	if errors.As(err, new(*kctlmsg.DeniedError)) {
 		return mirror.Origins{}, nil
 	}
 	if err = errors.Join(err, resp.Err()); err != nil {

@@ -1,4 +1,4 @@
-// Package remote reads the topics, settings, groups and rules of a mirror's source, for the brokers
+// Package sourcecluster reads the topics, settings, groups and rules of a mirror's source, for the brokers
 // and for `kctl mirror verify`. It decides nothing about the copy.
 //
 // It is the one place that knows what an answer proves. A source silently leaves out of its lists
@@ -9,7 +9,7 @@
 //	a setting   the source has given the settings of its topic or group without it
 //	a rule      the source has listed all ACLs or quotas, which it does whole or not at all
 //	an offset   the group was read between two answers of its coordinator that show the topic
-package remote
+package sourcecluster
 
 import (
 	"cmp"

@@ -1,4 +1,4 @@
-package ledger
+package alertstate
 
 import (
 	"errors"
@@ -194,8 +194,8 @@ func TestWebhookConfiguredLaterGetsOnlyOpenAlerts(t *testing.T) {
 
 func TestRejectionsDuringQuorumLossDoNotFireAfterRecovery(t *testing.T) {
 	var c health.Cluster
-	c.Brokers = []private.Broker{{State: "alive"}}
-	c.Nodes = map[int32]private.Node{0: {Refusals: &private.ClientErrors{Lasting: []private.ErrorStreak{
+	c.Brokers = []kctlmsg.Broker{{State: "alive"}}
+	c.Nodes = map[int32]kctlmsg.Node{0: {Refusals: &kctlmsg.ClientErrors{Lasting: []kctlmsg.ErrorStreak{
 		{Request: "FindCoordinator", Error: "COORDINATOR_NOT_AVAILABLE", Group: "g", ByCluster: true, ForMs: 100_000},
 	}}}}
 	found := slices.DeleteFunc(health.QuickCheck(c, time.Time{}), func(f health.Finding) bool { return f.Group == "" })

@@ -1,4 +1,4 @@
-// Package ledger decides when findings begin and end, and which messages a person gets about them.
+// Package alertstate decides when findings begin and end, and which messages a person gets about them.
 //
 // The controller keeps a book of the open findings and of the messages that are not delivered yet.
 // The book is not in the metadata log. Instead, brokers exchange their whole state, and each stores
@@ -12,7 +12,7 @@
 //
 // If a controller reaches no majority in this way for some time, it goes on alone: a repeated
 // message is better than none. outage.go says what happens while there is no controller.
-package ledger
+package alertstate
 
 import (
 	"cmp"

@@ -1,4 +1,4 @@
-package back
+package failback
 
 import (
 	"cmp"
@@ -35,7 +35,7 @@ func (j Job) awaitGroups(ctx context.Context) (groups []group, err error) {
 	err = ops.Retry{Retriable: isActive, Backoff: 200 * time.Millisecond, Timeout: j.Local.Timeout}.Do(ctx, func() error {
 		var described []groupops.ConsumerGroup
 		if err := rawlog.Retry(ctx, j.Local, func(ctx context.Context) error {
-			return remote.WithAllCoordinators(ctx, j.Local.Kafka, func() (err error) {
+			return sourcecluster.WithAllCoordinators(ctx, j.Local.Kafka, func() (err error) {
 				described, err = groupops.DescribeGroups(ctx, j.Local, nil)
 				return err
 			})
@@ -68,8 +68,8 @@ func (j Job) groupsReadingTopics(ctx context.Context, described []groupops.Consu
 		}
 		for _, m := range d.Members {
 			if reads || slices.ContainsFunc(m.Assigned, func(p ops.TopicPartition) bool { return ours[p.Topic] }) {
-				return nil, &fault.Error{
-					Kind: fault.Precondition, Err: fmt.Errorf("group %s %w", d.ID, errActive),
+				return nil, &operr.Error{
+					Kind: operr.Precondition, Err: fmt.Errorf("group %s %w", d.ID, errActive),
 					Advice: "stop the group's consumers; " + humanize.Command("`kctl group members %s`", d.ID) + " lists them",
 				}
 			}
@@ -89,7 +89,7 @@ func offsetsOf(ctx context.Context, c ops.Client, name string) (offsets kadm.Off
 		offsets = fetched.Offsets()
 		return err
 	})
-	return offsets, fault.Wrap("group "+name, err)
+	return offsets, operr.Wrap("group "+name, err)
 }
 
 // sendOffsets commits the local groups' positions at the source cluster, translated into the
@@ -106,7 +106,7 @@ func (j Job) sendOffsets(ctx context.Context, rows []Row) error {
 	}); err != nil {
 		return err
 	}
-	return fault.ForEach(groups, func(g group) error {
+	return operr.ForEach(groups, func(g group) error {
 		var offsets kadm.Offsets
 		for i, r := range rows {
 			if o, ok := g.offsets.Lookup(r.Topic, r.Partition); ok {
@@ -117,7 +117,7 @@ func (j Job) sendOffsets(ctx context.Context, rows []Row) error {
 			}
 		}
 		g.offsets = offsets
-		return fault.Wrap("the source", j.commit(ctx, g))
+		return operr.Wrap("the source", j.commit(ctx, g))
 	})
 }
 
@@ -171,10 +171,10 @@ func (j Job) commit(ctx context.Context, g group) error {
 		return err
 	})
 	if errors.Is(err, kerr.UnknownMemberID) || errors.Is(err, kerr.NonEmptyGroup) {
-		return &fault.Error{
-			Kind: fault.Precondition, Err: err,
+		return &operr.Error{
+			Kind: operr.Precondition, Err: err,
 			Text: "cannot commit offsets for group " + g.name + ", which already has active members",
 		}
 	}
-	return fault.Wrap("group "+g.name, err)
+	return operr.Wrap("group "+g.name, err)
 }

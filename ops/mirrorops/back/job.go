@@ -1,4 +1,4 @@
-package back
+package failback
 
 import (
 	"cmp"
@@ -33,7 +33,7 @@ const (
 type Job struct {
 	rawlog.Clusters
 	Mirror string
-	Topics []private.MirrorTopic // STOPPED or RETURNING
+	Topics []kctlmsg.MirrorTopic // STOPPED or RETURNING
 	Groups func(name string) bool
 	DryRun bool
 }
@@ -63,13 +63,13 @@ type Row struct {
 func (j Job) Run(ctx context.Context) ([]Row, error) {
 	topics, rows, err := j.checkTopics(ctx)
 	if err != nil {
-		return nil, fault.Wrap("nothing was changed", err)
+		return nil, operr.Wrap("nothing was changed", err)
 	}
 	if j.DryRun {
 		return rows, forEachPartition(rows, func(i int) error { return rows[i].countTombstones(ctx) })
 	}
 	if err := j.sendRecordsAndOffsets(ctx, topics, rows); err != nil {
-		return rows, &fault.Error{
+		return rows, &operr.Error{
 			Text: "the failback did not complete",
 			Err:  err, Advice: adviceFor(j.Mirror, err),
 		}
@@ -80,7 +80,7 @@ func (j Job) Run(ctx context.Context) ([]Row, error) {
 func adviceFor(mirror string, err error) string {
 	cancel := "Any topics that the failback made read-only in this cluster stay read-only; to cancel the failback " +
 		"and make them writable again, run " + humanize.Command("`kctl mirror back %s --cancel`", mirror)
-	if several, ok := errors.AsType[*fault.MultiError](err); ok {
+	if several, ok := errors.AsType[*operr.MultiError](err); ok {
 		err = several.First()
 	}
 	if errors.Is(err, errOtherProducer) {
@@ -92,12 +92,12 @@ func adviceFor(mirror string, err error) string {
 // Cancel makes the local topics writable again. The records that were sent stay at the source, and
 // a later run continues after them.
 func (j Job) Cancel(ctx context.Context) error {
-	_, err := j.requestStep(ctx, private.FailbackCancel)
+	_, err := j.requestStep(ctx, kctlmsg.FailbackCancel)
 	return err
 }
 
 func (j Job) checkTopics(ctx context.Context) ([]rawlog.Topic, []Row, error) {
-	state, err := j.requestStep(ctx, private.FailbackRead)
+	state, err := j.requestStep(ctx, kctlmsg.FailbackRead)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -106,9 +106,9 @@ func (j Job) checkTopics(ctx context.Context) ([]rawlog.Topic, []Row, error) {
 		if topics[i], errs[i] = j.Open(ctx, j.Topics[i]); errs[i] == nil {
 			errs[i] = j.checkTopic(topics[i], len(state.Topics[i].Partitions))
 		}
-		errs[i] = fault.Wrap("topic "+j.Topics[i].Name, errs[i])
+		errs[i] = operr.Wrap("topic "+j.Topics[i].Name, errs[i])
 	})
-	if err := fault.Join(errs...); err != nil {
+	if err := operr.Join(errs...); err != nil {
 		return nil, nil, err
 	}
 	var storing sync.Mutex
@@ -138,17 +138,17 @@ func (j Job) checkTopic(t rawlog.Topic, partitions int) error {
 	format := rawlog.ConfigValue(t.SourceSettings, "message.format.version")
 	switch {
 	case len(t.Local) != partitions:
-		return &fault.Error{
-			Kind: fault.Conflict, Text: "partitions are being added to the topic",
+		return &operr.Error{
+			Kind: operr.Conflict, Text: "partitions are being added to the topic",
 			Advice: "run the command again",
 		}
 	case len(t.Source) < len(t.Local):
-		return &fault.Error{
-			Kind: fault.Precondition, Advice: "add the missing partitions on the source",
+		return &operr.Error{
+			Kind: operr.Precondition, Advice: "add the missing partitions on the source",
 			Text: fmt.Sprintf("the topic has %d partitions in this cluster but %d on the source", len(t.Local), len(t.Source)),
 		}
 	case t.SourceID != "" && t.SourceID != ops.TopicID(t.Source[0].ID):
-		return &fault.Error{Kind: fault.Conflict, Text: "the topic was deleted and recreated on the source"}
+		return &operr.Error{Kind: operr.Conflict, Text: "the topic was deleted and recreated on the source"}
 	case strings.HasPrefix(format, "0.") && !strings.HasPrefix(format, "0.11"):
 		warn("topic %s has message.format.version=%s on the source; if the source is older than Kafka 3.0, raise "+
 			"this setting to 0.11.0 or later so that the failback can write to the topic",
@@ -185,7 +185,7 @@ func (r *Row) locateProgress(ctx context.Context, t *rawlog.Topic) (err error) {
 	r.End, r.Deleted = b.End, max(0, b.Start-r.CutoverOffset)
 	source, err := r.sender.Source.Bounds(ctx)
 	if err != nil {
-		return fault.Wrap("the source", err)
+		return operr.Wrap("the source", err)
 	}
 	r.Start = min(b.Start, r.CutoverOffset)
 	r.OnlyAtSource = max(0, r.Start-source.Start)
@@ -209,9 +209,9 @@ func (r *Row) countTombstones(ctx context.Context) error {
 func (j Job) sendRecordsAndOffsets(ctx context.Context, topics []rawlog.Topic, rows []Row) error {
 	producerID, err := j.producerID(ctx)
 	if err != nil {
-		return fault.Wrap("failed to get a producer ID from the source", err)
+		return operr.Wrap("failed to get a producer ID from the source", err)
 	}
-	state, err := j.requestStep(ctx, private.FailbackBegin)
+	state, err := j.requestStep(ctx, kctlmsg.FailbackBegin)
 	if err != nil {
 		return err
 	}
@@ -247,7 +247,7 @@ func (j Job) sendRecordsAndOffsets(ctx context.Context, topics []rawlog.Topic, r
 	if err := forEachPartition(rows, func(i int) error { return rows[i].sender.FindProgress(ctx) }); err != nil {
 		return err
 	}
-	_, err = j.requestStep(ctx, private.FailbackDone)
+	_, err = j.requestStep(ctx, kctlmsg.FailbackDone)
 	return err
 }
 
@@ -271,7 +271,7 @@ func (r *Row) awaitEnd(ctx context.Context, timeout time.Duration) error {
 	return ops.Retry{Retriable: isOpen, Backoff: 100 * time.Millisecond, Timeout: timeout}.Do(ctx, func() error {
 		b, err := r.local.Bounds(ctx)
 		if err == nil && b.Stable < b.End {
-			return &fault.Error{Kind: fault.Precondition, Err: errOpen}
+			return &operr.Error{Kind: operr.Precondition, Err: errOpen}
 		}
 		r.End, r.Deleted = b.End, max(0, b.Start-r.CutoverOffset)
 		return err
@@ -296,11 +296,11 @@ func (r *Row) send(ctx context.Context, producerID int64) error {
 // forEachPartition runs a step for all partitions. A partition that fails does not stop the others.
 func forEachPartition(rows []Row, do func(i int) error) error {
 	tasks.Each(workers, len(rows), func(i int) { rows[i].Err = do(i) })
-	return fault.ForEach(rows, func(r Row) error { return fault.Wrap(r.String(), r.Err) })
+	return operr.ForEach(rows, func(r Row) error { return operr.Wrap(r.String(), r.Err) })
 }
 
-func (j Job) requestStep(ctx context.Context, step private.FailbackStep) (private.FailbackState, error) {
-	q := private.FailbackRequest{Name: j.Mirror, Step: step}
+func (j Job) requestStep(ctx context.Context, step kctlmsg.FailbackStep) (kctlmsg.FailbackState, error) {
+	q := kctlmsg.FailbackRequest{Name: j.Mirror, Step: step}
 	for _, t := range j.Topics {
 		q.Topics = append(q.Topics, t.Name)
 	}
@@ -310,8 +310,8 @@ func (j Job) requestStep(ctx context.Context, step private.FailbackStep) (privat
 // markStore returns the function that stores the progress marks of a topic in the mirror. It sends
 // one mark at a time, because concurrent changes of a mirror conflict.
 func (j Job) markStore(topic string, turn *sync.Mutex) MarkStore {
-	return func(ctx context.Context, prev, next private.FailbackCheckpoint) (private.FailbackCheckpoint, error) {
-		q := private.FailbackRequest{Name: j.Mirror, Step: private.FailbackSaveCheckpoint, Topics: []string{topic}, Prev: prev, Next: next}
+	return func(ctx context.Context, prev, next kctlmsg.FailbackCheckpoint) (kctlmsg.FailbackCheckpoint, error) {
+		q := kctlmsg.FailbackRequest{Name: j.Mirror, Step: kctlmsg.FailbackSaveCheckpoint, Topics: []string{topic}, Prev: prev, Next: next}
 		if prev != next && prev.To != 0 {
 			failpoint.At("back-sent", j.Mirror)
 		}
@@ -326,14 +326,14 @@ func (j Job) markStore(topic string, turn *sync.Mutex) MarkStore {
 	}
 }
 
-func (j Job) sendRequest(ctx context.Context, q private.FailbackRequest) (state private.FailbackState, err error) {
+func (j Job) sendRequest(ctx context.Context, q kctlmsg.FailbackRequest) (state kctlmsg.FailbackState, err error) {
 	err = rawlog.Retry(ctx, j.Local, func(ctx context.Context) (err error) {
-		if state, err = private.MirrorFailback.Call(ctx, j.Local.Kafka, q); err != nil {
+		if state, err = kctlmsg.MirrorFailback.Call(ctx, j.Local.Kafka, q); err != nil {
 			return err
 		}
 		switch state.Code {
 		case kerr.InvalidRequest.Code, kerr.PolicyViolation.Code, kerr.ResourceNotFound.Code:
-			return &fault.Error{Kind: fault.Precondition, Text: state.Reason}
+			return &operr.Error{Kind: operr.Precondition, Text: state.Reason}
 		}
 		return state.Err() // such as no controller, or a conflicting change; both are retried
 	})
@@ -343,8 +343,8 @@ func (j Job) sendRequest(ctx context.Context, q private.FailbackRequest) (state 
 // unfreezeSource lets the source's topics take writes again. A local broker lifts their freeze,
 // with the mirror's login, and the job waits until each broker of the source shows the change.
 func (j Job) unfreezeSource(ctx context.Context, topics []rawlog.Topic) error {
-	if _, err := j.requestStep(ctx, private.FailbackUnfreeze); err != nil {
-		return fault.Wrap("failed to unfreeze the source topics", err)
+	if _, err := j.requestStep(ctx, kctlmsg.FailbackUnfreeze); err != nil {
+		return operr.Wrap("failed to unfreeze the source topics", err)
 	}
 	errs := make([]error, len(topics))
 	tasks.Each(workers, len(topics), func(i int) {
@@ -356,10 +356,10 @@ func (j Job) unfreezeSource(ctx context.Context, topics []rawlog.Topic) error {
 		if t.MaxBytesBeforeFreeze != "" {
 			want[mirror.MaxMessageBytes] = &t.MaxBytesBeforeFreeze
 		}
-		errs[i] = fault.Wrap("failed to unfreeze source topic "+t.Name,
+		errs[i] = operr.Wrap("failed to unfreeze source topic "+t.Name,
 			rawlog.Retry(ctx, j.Source, func(ctx context.Context) error {
 				return j.Source.WaitForConfigs(ctx, ops.TopicResource(t.Name), want)
 			}))
 	})
-	return fault.Join(errs...)
+	return operr.Join(errs...)
 }

@@ -1,4 +1,4 @@
-// Package back sends the records that were written since a cut-over to the old source.
+// Package failback sends the records that were written since a cut-over to the old source.
 //
 // The source gives them offsets of its own, so the job must know, after any kill, which records are
 // there. Counting them is not enough: each replica of the copy is compacted differently. Instead a
@@ -8,7 +8,7 @@
 // A killed run may leave a request in flight, and two runs may overlap. So all runs are one
 // idempotent producer: the mark also holds the producer id and the sequence, and the source
 // accepts only one batch for each mark.
-package back
+package failback
 
 import (
 	"context"
@@ -35,7 +35,7 @@ type Target interface {
 
 // MarkStore is a compare-and-swap of the progress mark: it stores next if the stored mark equals prev.
 // It returns the mark that is stored afterwards.
-type MarkStore func(ctx context.Context, prev, next private.FailbackCheckpoint) (private.FailbackCheckpoint, error)
+type MarkStore func(ctx context.Context, prev, next kctlmsg.FailbackCheckpoint) (kctlmsg.FailbackCheckpoint, error)
 
 // PartitionSender sends the new records of one partition back to the old source. The local log must be
 // read-only.
@@ -44,7 +44,7 @@ type PartitionSender struct {
 	Source        Target
 	CutoverOffset int64 // the offset at which the mirror's copying ended
 	// Mark is the progress mark that is stored in the mirror. Before the first batch, its To is 0.
-	Mark       private.FailbackCheckpoint
+	Mark       kctlmsg.FailbackCheckpoint
 	StoreMark  MarkStore
 	ProducerID int64 // from the source, for the first mark
 	BatchBytes int   // before compression; a larger record is sent alone
@@ -91,15 +91,15 @@ func (p *PartitionSender) FindProgress(ctx context.Context) error {
 func (p *PartitionSender) locateProgress(ctx context.Context) error {
 	b, err := p.Source.Bounds(ctx)
 	if err != nil {
-		return fault.Wrap("the source", err)
+		return operr.Wrap("the source", err)
 	}
 	m := p.Mark
 	if m.To == 0 {
-		m = private.FailbackCheckpoint{Source: p.CutoverOffset, From: p.CutoverOffset, To: p.CutoverOffset}
+		m = kctlmsg.FailbackCheckpoint{Source: p.CutoverOffset, From: p.CutoverOffset, To: p.CutoverOffset}
 	}
 	if b.End < m.Source {
-		return &fault.Error{
-			Kind: fault.Conflict, Text: fmt.Sprintf("the source has lost records: its end offset is %d, expected %d",
+		return &operr.Error{
+			Kind: operr.Conflict, Text: fmt.Sprintf("the source has lost records: its end offset is %d, expected %d",
 				b.End, m.Source),
 		}
 	}
@@ -116,7 +116,7 @@ func (p *PartitionSender) locateProgress(ctx context.Context) error {
 
 // countArrived returns how many records of the batch in the progress mark are at the source. It is
 // 0 if the batch has not arrived.
-func (p *PartitionSender) countArrived(ctx context.Context, m private.FailbackCheckpoint, source rawlog.Bounds) (int64, error) {
+func (p *PartitionSender) countArrived(ctx context.Context, m kctlmsg.FailbackCheckpoint, source rawlog.Bounds) (int64, error) {
 	if source.End == m.Source {
 		return 0, nil
 	}
@@ -146,8 +146,8 @@ func (p *PartitionSender) countArrived(ctx context.Context, m private.FailbackCh
 var errOtherProducer = errors.New("another producer has written to the source")
 
 func otherProducerError(from, end int64) error {
-	return &fault.Error{
-		Kind: fault.Conflict, Err: fmt.Errorf("%w, between offsets %d and %d", errOtherProducer, from, end-1),
+	return &operr.Error{
+		Kind: operr.Conflict, Err: fmt.Errorf("%w, between offsets %d and %d", errOtherProducer, from, end-1),
 		Advice: "stop the producer that is writing to the source. Each cluster has records that are missing from " +
 			"the other, so the two logs cannot be merged in order",
 	}
@@ -168,8 +168,8 @@ func (p *PartitionSender) Send(ctx context.Context, end int64) error {
 		}
 		const interval = 50 * time.Millisecond
 		waited += interval
-		if waited > p.OtherRunTimeout || !tick.Sleep(ctx.Done(), interval) {
-			return &fault.Error{Kind: fault.Conflict, Err: err, Advice: "wait for the other command to finish"}
+		if waited > p.OtherRunTimeout || !timeutil.Sleep(ctx.Done(), interval) {
+			return &operr.Error{Kind: operr.Conflict, Err: err, Advice: "wait for the other command to finish"}
 		}
 		if p.Mark, err = p.StoreMark(ctx, p.Mark, p.Mark); err != nil {
 			return err
@@ -282,7 +282,7 @@ func (p *PartitionSender) sendBatch(ctx context.Context, records []batch.Record,
 		errors.Is(err, kerr.InvalidProducerEpoch):
 		return fmt.Errorf("%w: %w", errConcurrentRun, err)
 	case err != nil:
-		return fault.Wrap(fmt.Sprintf("failed to send the records at offsets %d to %d", m.From, m.To-1), err)
+		return operr.Wrap(fmt.Sprintf("failed to send the records at offsets %d to %d", m.From, m.To-1), err)
 	case base != m.Source && m.ProducerEpoch > 0 && m.Sequence == 0:
 		return errConcurrentRun // perhaps by the very batch that this run meant to fence
 	case base != m.Source:
@@ -292,7 +292,7 @@ func (p *PartitionSender) sendBatch(ctx context.Context, records []batch.Record,
 	return nil
 }
 
-func (p *PartitionSender) storeMarkAndAppend(ctx context.Context, m private.FailbackCheckpoint, records []batch.Record,
+func (p *PartitionSender) storeMarkAndAppend(ctx context.Context, m kctlmsg.FailbackCheckpoint, records []batch.Record,
 	codec batch.Codec,
 ) (base int64, err error) {
 	if m != p.Mark {

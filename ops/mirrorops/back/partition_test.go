@@ -1,4 +1,4 @@
-package back
+package failback
 
 import (
 	"context"
@@ -30,7 +30,7 @@ var errKilled = errors.New("killed")
 // fakeSource is the source and the stored mark. A run is killed when it has used up its steps.
 type fakeSource struct {
 	*rawlogtest.Log
-	mark     private.FailbackCheckpoint
+	mark     kctlmsg.FailbackCheckpoint
 	steps    int
 	runs     int64
 	last     map[int64]batch.Batch // of each producer
@@ -47,7 +47,7 @@ func (w *fakeSource) killed() bool {
 	return w.steps == -1
 }
 
-func (w *fakeSource) store(_ context.Context, prev, next private.FailbackCheckpoint) (private.FailbackCheckpoint, error) {
+func (w *fakeSource) store(_ context.Context, prev, next kctlmsg.FailbackCheckpoint) (kctlmsg.FailbackCheckpoint, error) {
 	if w.killed() {
 		return prev, errKilled
 	}

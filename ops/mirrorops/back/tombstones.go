@@ -1,4 +1,4 @@
-package back
+package failback
 
 import (
 	"context"
@@ -31,7 +31,7 @@ func (p *PartitionSender) RemovedTombstones(ctx context.Context, end int64) (key
 		return nil, nil
 	}
 	if whole, err := p.isUncompacted(ctx, end); whole || err != nil {
-		return nil, fault.Wrap("failed to read records from this cluster", err)
+		return nil, operr.Wrap("failed to read records from this cluster", err)
 	}
 	values := rawlog.NewKeyTable[string, int64](p.keyBytes, func(key string) int { return len(key) + keyOverhead })
 	for more := true; more; more = values.NextPass() {
@@ -45,11 +45,11 @@ func (p *PartitionSender) RemovedTombstones(ctx context.Context, end int64) (key
 			}
 		})
 		if err != nil {
-			return nil, fault.Wrap("failed to read keys from the source", err)
+			return nil, operr.Wrap("failed to read keys from the source", err)
 		}
 		deleted, err := p.deletedLocally(ctx, values.Entries, end)
 		if err != nil {
-			return nil, fault.Wrap("failed to read keys from this cluster", err)
+			return nil, operr.Wrap("failed to read keys from this cluster", err)
 		}
 		keys = append(keys, deleted...)
 	}
@@ -104,7 +104,7 @@ type outgoingRecords struct {
 func (o *outgoingRecords) nextRecord(ctx context.Context) (r *rawlog.Record, err error) {
 	if o.ahead == nil {
 		if o.ahead, err = nextCommitted(ctx, o.in); err != nil {
-			return nil, fault.Wrap("failed to read records from this cluster", err)
+			return nil, operr.Wrap("failed to read records from this cluster", err)
 		}
 	}
 	taken := o.end
@@ -128,8 +128,8 @@ func (o *outgoingRecords) nextRecord(ctx context.Context) (r *rawlog.Record, err
 // earlier run has passed those offsets, with another replica or an earlier release.
 func unsentTombstonesError(keys []string) error {
 	const named = 10
-	return &fault.Error{
-		Kind: fault.Precondition,
+	return &operr.Error{
+		Kind: operr.Precondition,
 		Text: fmt.Sprintf("the source still has values for keys that were deleted from this cluster (%d in total): "+
 			"%.100q; cancel the failback, and produce new tombstones for those keys in this cluster",
 			len(keys), keys[:min(len(keys), named)]),

@@ -56,7 +56,7 @@ func open(ctx context.Context, c ops.Client, topic string) (out []*Partition, _ 
 func leaders(ctx context.Context, c ops.Client, topic string) ([]ops.PartitionLog, error) {
 	logs, err := logread.Leaders(ctx, c, topic)
 	if errors.Is(err, kerr.UnknownTopicOrPartition) {
-		err = &fault.Error{Kind: fault.NotFound, Text: "topic " + topic + " does not exist"}
+		err = &operr.Error{Kind: operr.NotFound, Text: "topic " + topic + " does not exist"}
 	}
 	return logs, err
 }
@@ -74,14 +74,14 @@ func Retry(ctx context.Context, c ops.Client, ask func(context.Context) error) e
 // isRetriable reports whether another attempt may succeed. A killed broker fails requests in many
 // ways, so every error is retriable unless a broker or this program has classified it as final.
 func isRetriable(err error) bool {
-	if fault.IsUnsupported(err) {
+	if operr.IsUnsupported(err) {
 		return false
 	}
 	if k, ok := errors.AsType[*kerr.Error](err); ok {
 		return k.Retriable || k == kerr.BrokerNotAvailable
 	}
-	f, ok := errors.AsType[*fault.Error](err)
-	return (!ok || f.Kind == 0) && !fault.IsDenied(err)
+	f, ok := errors.AsType[*operr.Error](err)
+	return (!ok || f.Kind == 0) && !operr.IsDenied(err)
 }
 
 // RequireEpoch makes later calls wait for a leader whose leader epoch is at least the given one.
@@ -102,7 +102,7 @@ func (p *Partition) atLeader(ctx context.Context, ask func(context.Context) erro
 			case err != nil:
 				return err
 			case logs[0].ID != p.ID:
-				return &fault.Error{Kind: fault.Conflict, Text: "topic " + p.Topic + " was deleted and recreated"}
+				return &operr.Error{Kind: operr.Conflict, Text: "topic " + p.Topic + " was deleted and recreated"}
 			case int(p.Partition) >= len(logs):
 				return kerr.UnknownTopicOrPartition
 			}
@@ -158,7 +158,7 @@ func (p *Partition) EndOfEpoch(ctx context.Context, epoch int32) (end int64, err
 			return err
 		}
 		if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-			return fault.ErrNoResult
+			return operr.ErrNoResult
 		}
 		end = resp.Topics[0].Partitions[0].EndOffset
 		return kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
@@ -213,8 +213,8 @@ func (p *Partition) produce(ctx context.Context, b batch.Batch) (int64, error) {
 		return 0, err
 	}
 	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		return 0, fault.ErrNoResult
+		return 0, operr.ErrNoResult
 	}
 	result := resp.Topics[0].Partitions[0]
-	return result.BaseOffset, fault.FromCode(result.ErrorCode, result.ErrorMessage)
+	return result.BaseOffset, operr.FromCode(result.ErrorCode, result.ErrorMessage)
 }

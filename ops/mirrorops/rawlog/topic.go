@@ -34,20 +34,20 @@ func (s Clusters) ProgressCounter(n int) (oneDone func()) {
 // Topic is a mirrored topic in the source cluster and in the local cluster. The two may have
 // different numbers of partitions.
 type Topic struct {
-	private.MirrorTopic
+	kctlmsg.MirrorTopic
 	Local, Source                 []*Partition
 	LocalSettings, SourceSettings map[string]ops.ConfigRow
 }
 
 // CheckSource refuses a cluster other than the one that the mirror was created for.
-func (s Clusters) CheckSource(ctx context.Context, m private.Mirror) error {
+func (s Clusters) CheckSource(ctx context.Context, m kctlmsg.Mirror) error {
 	return Retry(ctx, s.Source, func(ctx context.Context) error {
 		found, err := s.Source.Admin.BrokerMetadata(ctx)
 		if err != nil || found.Cluster == m.SourceID {
-			return fault.Wrap("the source", err)
+			return operr.Wrap("the source", err)
 		}
-		return &fault.Error{
-			Kind: fault.Conflict, Advice: "specify the correct address with --from",
+		return &operr.Error{
+			Kind: operr.Conflict, Advice: "specify the correct address with --from",
 			Text: "the source address belongs to cluster " + found.Cluster + ", but the mirror's source cluster is " +
 				m.SourceID,
 		}
@@ -56,7 +56,7 @@ func (s Clusters) CheckSource(ctx context.Context, m private.Mirror) error {
 
 // UnmirroredTopics lists the topics of one cluster that the selection includes but that the mirror does
 // not have.
-func UnmirroredTopics(ctx context.Context, c ops.Client, mirrored []private.MirrorTopic, selected func(string) bool,
+func UnmirroredTopics(ctx context.Context, c ops.Client, mirrored []kctlmsg.MirrorTopic, selected func(string) bool,
 ) (names []string, err error) {
 	has := map[string]bool{}
 	for _, t := range mirrored {
@@ -75,13 +75,13 @@ func UnmirroredTopics(ctx context.Context, c ops.Client, mirrored []private.Mirr
 }
 
 // Open looks up a mirrored topic in both clusters.
-func (s Clusters) Open(ctx context.Context, status private.MirrorTopic) (t Topic, err error) {
+func (s Clusters) Open(ctx context.Context, status kctlmsg.MirrorTopic) (t Topic, err error) {
 	t.MirrorTopic = status
 	if t.Local, t.LocalSettings, err = open(ctx, s.Local, t.Name); err != nil {
-		return t, fault.Wrap("the destination", err)
+		return t, operr.Wrap("the destination", err)
 	}
 	t.Source, t.SourceSettings, err = open(ctx, s.Source, t.Name)
-	return t, fault.Wrap("the source", err)
+	return t, operr.Wrap("the source", err)
 }
 
 // ConfigValue is the value of a setting, or "" if there is none.
@@ -113,8 +113,8 @@ func (t Topic) MirroredTo(ctx context.Context, partition int) (int64, error) {
 	}
 	end, err := t.Local[partition].EndOfEpoch(ctx, max(0, t.Source[partition].Epoch))
 	if err == nil && end < 0 {
-		err = &fault.Error{Kind: fault.Precondition, Text: "the partition leader cannot determine the offset at " +
+		err = &operr.Error{Kind: operr.Precondition, Text: "the partition leader cannot determine the offset at " +
 			"which mirroring ended"}
 	}
-	return end, fault.Wrap("the destination", err)
+	return end, operr.Wrap("the destination", err)
 }

@@ -31,13 +31,13 @@ func (j Job) checkGroupSettings(ctx context.Context) (found []finding, _ error) 
 	// unused group is lost then.
 	var local []string
 	if err := rawlog.Retry(ctx, j.Local, func(ctx context.Context) error {
-		listed := remote.ConfiguredGroups(ctx, j.Local.Kafka)
+		listed := sourcecluster.ConfiguredGroups(ctx, j.Local.Kafka)
 		local = listed.Value()
 		return listed.Err()
 	}); err != nil {
 		local = slices.AppendSeq(source.IDsWithOffsets(), maps.Keys(here))
 	}
-	var read remote.GroupSettings
+	var read sourcecluster.GroupSettings
 	err = j.askSource(ctx, func(ctx context.Context) (err error) {
 		read, err = query.ReadSettings(ctx, j.Source.Kafka, source, local)
 		return err
@@ -53,27 +53,27 @@ func (j Job) checkGroupSettings(ctx context.Context) (found []finding, _ error) 
 	return append(found, compared...), err
 }
 
-func (j Job) compareGroupSettings(ctx context.Context, read remote.GroupSettings, source remote.Groups,
+func (j Job) compareGroupSettings(ctx context.Context, read sourcecluster.GroupSettings, source sourcecluster.Groups,
 	here map[string]localGroup,
 ) (found []finding, _ error) {
 	origins, err := j.sourceOrigins(ctx)
 	if err != nil || len(read.ByGroup) == 0 {
 		return nil, err
 	}
-	var q private.CompareRequest
+	var q kctlmsg.CompareRequest
 	topics, copiedFromHere := j.topicsByName(), origins.RunningTopics()
 	for _, name := range slices.Sorted(maps.Keys(read.ByGroup)) {
 		what, values := fmt.Sprintf("the settings of group %.200q", name), read.ByGroup[name]
-		if fault.IsDenied(values.Err()) {
+		if operr.IsDenied(values.Err()) {
 			found = append(found, missingPermission(what, "DescribeConfigs on the group"))
 			continue
 		}
-		if err := errors.Join(fault.Wrap("the source", values.Err()), here[name].err); err != nil {
+		if err := errors.Join(operr.Wrap("the source", values.Err()), here[name].err); err != nil {
 			found = append(found, failureFinding(what, err))
 			continue
 		}
 		g := source.Group(name)
-		s := private.SourceGroupSettings{Name: name, Values: values.Value(), UsedHere: here[name].isUsed(topics)}
+		s := kctlmsg.SourceGroupSettings{Name: name, Values: values.Value(), UsedHere: here[name].isUsed(topics)}
 		s.Follows = len(g.Offsets) > 0 || len(s.Values) > 0
 		if len(copiedFromHere) > 0 { // with two active sites, a group belongs to the one whose topics it reads
 			s.Follows = len(g.Offsets) > 0 && !g.HasOffsetsIn(copiedFromHere)
@@ -85,7 +85,7 @@ func (j Job) compareGroupSettings(ctx context.Context, read remote.GroupSettings
 }
 
 // isUsed reports whether the group has members here, or a client has committed an offset here.
-func (g localGroup) isUsed(topics map[string]private.MirrorTopic) bool {
+func (g localGroup) isUsed(topics map[string]kctlmsg.MirrorTopic) bool {
 	for tp, lag := range g.offsets {
 		if localOffset(lag, topics[tp.Topic]).CommittedLocally() {
 			return true

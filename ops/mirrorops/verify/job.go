@@ -52,22 +52,22 @@ const maxFindings = 20
 // Job compares a mirror's copies with its source.
 type Job struct {
 	rawlog.Clusters
-	Mirror   private.Mirror // with the topics that are to be compared
+	Mirror   kctlmsg.Mirror // with the topics that are to be compared
 	Settings mirror.Settings
 	Selects  func(topic string) bool // the topics of the source that must have a copy
 	Patterns []string                // those with which the user has chosen topics, if any
 }
 
-// finding is a private.MirrorFinding with its identity from one look to the next.
+// finding is a kctlmsg.MirrorFinding with its identity from one look to the next.
 type finding struct {
-	private.MirrorFinding
+	kctlmsg.MirrorFinding
 	key string
 }
 
 // compareFunc compares one subject once. It returns errNothingToCompare if the source has no such things.
 type compareFunc func(context.Context) ([]finding, error)
 
-var errNothingToCompare error = &fault.Error{Kind: fault.Precondition, Text: "there is nothing to compare"}
+var errNothingToCompare error = &operr.Error{Kind: operr.Precondition, Text: "there is nothing to compare"}
 
 // Run compares everything. It waits for the copies of new topics and partitions for up to wait, and
 // then for as long again for the copy to catch up with what the source holds at that moment. It
@@ -117,8 +117,8 @@ func splitChanges(found []finding) (changes, unknown []string) {
 			f.Text = "topic " + f.Topic + ": " + f.Text
 		}
 		switch f.Kind {
-		case private.FindingIntended:
-		case private.FindingUnknown, private.FindingIncomplete:
+		case kctlmsg.FindingIntended:
+		case kctlmsg.FindingUnknown, kctlmsg.FindingIncomplete:
 			unknown = append(unknown, f.Text)
 		default:
 			changes = append(changes, f.Text)
@@ -154,8 +154,8 @@ func (j Job) compareSubjects(ctx context.Context, deadline <-chan struct{}, offs
 // compareUntilStable repeats a look until nothing is left that has differed in every look, or until the channel
 // deadline is closed. An error becomes a finding. exists is false if there is nothing to compare.
 func compareUntilStable(ctx context.Context, deadline <-chan struct{}, s Subject, compare compareFunc) (_ []finding, exists bool) {
-	waits := func(f finding) bool { return f.Kind == private.FindingDiffers || f.Kind == private.FindingIncomplete }
-	backoff := tick.Backoff{First: 100 * time.Millisecond, Max: time.Second}
+	waits := func(f finding) bool { return f.Kind == kctlmsg.FindingDiffers || f.Kind == kctlmsg.FindingIncomplete }
+	backoff := timeutil.Backoff{First: 100 * time.Millisecond, Max: time.Second}
 	var open map[string]bool
 	for n, last, complete := 0, false, false; ; n++ {
 		found, err := compare(ctx)
@@ -177,7 +177,7 @@ func compareUntilStable(ctx context.Context, deadline <-chan struct{}, s Subject
 		if len(open) == 0 || last || ctx.Err() != nil {
 			return found, true
 		}
-		last = !tick.Sleep(deadline, backoff.Delay(n))
+		last = !timeutil.Sleep(deadline, backoff.Delay(n))
 	}
 }
 
@@ -185,11 +185,11 @@ const unreadKey = "unread"
 
 // failureFinding is the finding about something that an error has kept from being compared.
 func failureFinding(what string, err error) finding {
-	kind := private.FindingIncomplete
-	if fault.IsDenied(err) || fault.IsUnsupported(err) {
-		kind = private.FindingUnknown
+	kind := kctlmsg.FindingIncomplete
+	if operr.IsDenied(err) || operr.IsUnsupported(err) {
+		kind = kctlmsg.FindingUnknown
 	}
-	return finding{kind.Finding("not compared: %s: %s", what, fault.Text(err)), unreadKey}
+	return finding{kind.Finding("not compared: %s: %s", what, operr.Text(err)), unreadKey}
 }
 
 // rowsOf returns one row for each topic that has findings, and one for the findings about no topic.
@@ -216,14 +216,14 @@ func rowsOf(s Subject, found []finding) (rows []Row) {
 func resultOf(found []finding) Result {
 	r := Result{Outcome: Equal}
 	for _, grade := range []struct {
-		kind    private.FindingKind
+		kind    kctlmsg.FindingKind
 		outcome Outcome
 	}{
-		{private.FindingDiffers, Different},
-		{private.FindingIncomplete, Incomplete},
-		{private.FindingUnknown, Unknown},
-		{private.FindingChanged, Equal},
-		{private.FindingIntended, Equal},
+		{kctlmsg.FindingDiffers, Different},
+		{kctlmsg.FindingIncomplete, Incomplete},
+		{kctlmsg.FindingUnknown, Unknown},
+		{kctlmsg.FindingChanged, Equal},
+		{kctlmsg.FindingIntended, Equal},
 	} {
 		for _, f := range found {
 			if f.Kind != grade.kind {
@@ -232,7 +232,7 @@ func resultOf(found []finding) Result {
 			if len(r.Notes) == 0 {
 				r.Outcome = grade.outcome
 			}
-			if f.Kind == private.FindingDiffers {
+			if f.Kind == kctlmsg.FindingDiffers {
 				r.Differences++
 			}
 			r.Notes = append(r.Notes, f.Text)
@@ -252,7 +252,7 @@ func (j *Job) awaitMirrorTopics(ctx context.Context, wait time.Duration) (uncopi
 		topics, err = j.Source.Topics(ctx, nil, false)
 		return err
 	}); err != nil {
-		return nil, fault.Wrap("failed to list the source's topics", err)
+		return nil, operr.Wrap("failed to list the source's topics", err)
 	}
 	deadline, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
@@ -262,7 +262,7 @@ func (j *Job) awaitMirrorTopics(ctx context.Context, wait time.Duration) (uncopi
 			local, err := j.Local.Topics(ctx, nil, false) // the comparison reports an error
 			awaited = err == nil && j.isOpeningPartitions(local)
 		}
-		if !awaited || !tick.Sleep(deadline.Done(), 200*time.Millisecond) {
+		if !awaited || !timeutil.Sleep(deadline.Done(), 200*time.Millisecond) {
 			for _, name := range missing {
 				uncopied = append(uncopied, notCompared(name, -1, errors.New("the mirror has not copied this topic")))
 			}
@@ -283,7 +283,7 @@ func (j *Job) missingTopics(source []kmsg.MetadataResponseTopic) (missing []stri
 		case !j.Selects(*t.Topic):
 		case !copied:
 			missing, awaited = append(missing, *t.Topic), true
-		case c.PartitionCount < len(t.Partitions) && c.State == private.StateMirroring:
+		case c.PartitionCount < len(t.Partitions) && c.State == kctlmsg.StateMirroring:
 			awaited = true
 		}
 	}
@@ -297,8 +297,8 @@ func (j *Job) isOpeningPartitions(local []kmsg.MetadataResponseTopic) bool {
 	for _, t := range local {
 		shown[*t.Topic] = len(t.Partitions)
 	}
-	return slices.ContainsFunc(j.Mirror.Topics, func(c private.MirrorTopic) bool {
-		return c.State == private.StateMirroring && c.Name != private.HiddenName && shown[c.Name] < c.PartitionCount
+	return slices.ContainsFunc(j.Mirror.Topics, func(c kctlmsg.MirrorTopic) bool {
+		return c.State == kctlmsg.StateMirroring && c.Name != kctlmsg.HiddenName && shown[c.Name] < c.PartitionCount
 	})
 }
 
@@ -309,17 +309,17 @@ func (j *Job) refreshStatus(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		m.Topics = slices.DeleteFunc(m.Topics, func(t private.MirrorTopic) bool {
+		m.Topics = slices.DeleteFunc(m.Topics, func(t kctlmsg.MirrorTopic) bool {
 			_, had := wanted[t.Name]
-			return !had && (t.Name == private.HiddenName || !j.Selects(t.Name))
+			return !had && (t.Name == kctlmsg.HiddenName || !j.Selects(t.Name))
 		})
 		j.Mirror = m
 		return nil
 	})
 }
 
-func (j Job) topicsByName() map[string]private.MirrorTopic {
-	topics := map[string]private.MirrorTopic{}
+func (j Job) topicsByName() map[string]kctlmsg.MirrorTopic {
+	topics := map[string]kctlmsg.MirrorTopic{}
 	for _, t := range j.Mirror.Topics {
 		topics[t.Name] = t
 	}
@@ -328,16 +328,16 @@ func (j Job) topicsByName() map[string]private.MirrorTopic {
 
 // missingRows returns a row for each thing that clients will miss here.
 func (j Job) missingRows(ctx context.Context) (rows []Row) {
-	resp, err := j.askBroker(ctx, private.CompareRequest{Missing: true, Patterns: j.Patterns})
+	resp, err := j.askBroker(ctx, kctlmsg.CompareRequest{Missing: true, Patterns: j.Patterns})
 	if err != nil {
 		f := failureFinding(NotMirrored.Text(), err)
-		f.Kind = private.FindingUnknown // the list never decides the outcome
+		f.Kind = kctlmsg.FindingUnknown // the list never decides the outcome
 		return rowsOf(NotMirrored, []finding{f})
 	}
 	for _, m := range resp.Missing {
 		rows = append(rows, Row{
 			Topic: m.Note("").Topic, Partition: -1, Subject: NotMirrored,
-			Outcome: Missing, Notes: []string{m.String()}, Missing: []private.MissingItem{m},
+			Outcome: Missing, Notes: []string{m.String()}, Missing: []kctlmsg.MissingItem{m},
 		})
 	}
 	return rows

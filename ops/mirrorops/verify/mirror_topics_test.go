@@ -10,8 +10,8 @@ import (
 
 func TestMirrorTopicIsAwaitedUntilClientsSeeItsPartitions(t *testing.T) {
 	var j Job
-	j.Mirror.Topics = []private.MirrorTopic{
-		{Name: "t", State: private.StateMirroring, PartitionCount: 2}, {Name: "gone", State: private.StateFailed, PartitionCount: 1},
+	j.Mirror.Topics = []kctlmsg.MirrorTopic{
+		{Name: "t", State: kctlmsg.StateMirroring, PartitionCount: 2}, {Name: "gone", State: kctlmsg.StateFailed, PartitionCount: 1},
 	}
 	for shown := range 3 {
 		local := []kmsg.MetadataResponseTopic{

@@ -23,7 +23,7 @@ import (
 // offsetCheck compares the offsets of groups in the mirror's topics.
 type offsetCheck struct {
 	Job
-	topics map[string]private.MirrorTopic
+	topics map[string]kctlmsg.MirrorTopic
 	first  map[groupPartition]int64 // the source's offsets when they were first seen
 	// heldByRecords says that a look has found a source's offset beyond a running copy's records.
 	heldByRecords bool
@@ -40,7 +40,7 @@ func (p groupPartition) String() string {
 
 func (j Job) newOffsetCheck() *offsetCheck {
 	topics := j.topicsByName()
-	maps.DeleteFunc(topics, func(_ string, t private.MirrorTopic) bool { return t.Deleted })
+	maps.DeleteFunc(topics, func(_ string, t kctlmsg.MirrorTopic) bool { return t.Deleted })
 	return &offsetCheck{Job: j, topics: topics, first: map[groupPartition]int64{}}
 }
 
@@ -58,7 +58,7 @@ func (c *offsetCheck) compare(ctx context.Context) (found []finding, _ error) {
 		return nil, err
 	}
 	var origins mirror.Origins
-	if slices.ContainsFunc(c.Mirror.Topics, func(t private.MirrorTopic) bool { return t.AdoptedAtMs != 0 }) {
+	if slices.ContainsFunc(c.Mirror.Topics, func(t kctlmsg.MirrorTopic) bool { return t.AdoptedAtMs != 0 }) {
 		if origins, err = c.sourceOrigins(ctx); err != nil {
 			return nil, err
 		}
@@ -77,11 +77,11 @@ func (c *offsetCheck) compare(ctx context.Context) (found []finding, _ error) {
 		case theirs.Denied():
 			f := missingPermission(what, "Describe on the group")
 			if slices.Contains(named, name) { // the mirror was told to copy this very group
-				f.Kind = private.FindingIncomplete
+				f.Kind = kctlmsg.FindingIncomplete
 			}
 			found = append(found, f)
 		case theirs.Err != nil:
-			found = append(found, failureFinding(what, fault.Wrap("the source", theirs.Err)))
+			found = append(found, failureFinding(what, operr.Wrap("the source", theirs.Err)))
 		case ours.err != nil:
 			found = append(found, failureFinding(what, ours.err))
 		default:
@@ -93,12 +93,12 @@ func (c *offsetCheck) compare(ctx context.Context) (found []finding, _ error) {
 
 // readSource reads the source's groups, and has the source confirm it if it lacks an offset that
 // the mirror manages here.
-func (c *offsetCheck) readSource(ctx context.Context, here map[string]localGroup) (remote.Groups, error) {
+func (c *offsetCheck) readSource(ctx context.Context, here map[string]localGroup) (sourcecluster.Groups, error) {
 	q, managed, topics := c.groupQuery(), map[string][]group.TopicPartition{}, map[string]uuid.UUID{}
 	for name, g := range here {
 		for tp, lag := range g.offsets {
 			if t, mirrored := c.topics[tp.Topic]; mirrored && !t.Ended() && !localOffset(lag, t).CommittedLocally() {
-				q.Known[name] = remote.NewGroup(name, g.share)
+				q.Known[name] = sourcecluster.NewGroup(name, g.share)
 				managed[name] = append(managed[name], group.TopicPartition(tp))
 				topics[t.Name], _ = uuid.Parse(t.SourceID) // it is empty if the source has no ids
 			}
@@ -108,20 +108,20 @@ func (c *offsetCheck) readSource(ctx context.Context, here map[string]localGroup
 	if err != nil {
 		return source, err
 	}
-	unconfirmed := slices.DeleteFunc(slices.Clone(source.All), func(g *remote.Group) bool {
+	unconfirmed := slices.DeleteFunc(slices.Clone(source.All), func(g *sourcecluster.Group) bool {
 		isMissing := func(tp group.TopicPartition) bool { return !g.Offset(tp).IsPresent() }
 		return !q.CanConfirmAbsent(source, g) || !slices.ContainsFunc(managed[g.ID], isMissing)
 	})
 	err = c.askSource(ctx, func(ctx context.Context) (err error) {
 		if !q.ListsAllByName() { // a verdict, unlike a copy, must also doubt the permission on a prefix
-			source.Hidden, err = remote.HidesGroups(ctx, c.Source.Kafka)
+			source.Hidden, err = sourcecluster.HidesGroups(ctx, c.Source.Kafka)
 		}
 		return cmp.Or(err, q.ConfirmAbsent(ctx, c.Source.Kafka, unconfirmed, topics))
 	})
 	return source, err
 }
 
-func (c *offsetCheck) compareGroup(name string, source *remote.Group, here localGroup, origins mirror.Origins,
+func (c *offsetCheck) compareGroup(name string, source *sourcecluster.Group, here localGroup, origins mirror.Origins,
 ) (found []finding) {
 	partitions := map[ops.TopicPartition]int64{}
 	for tp := range source.Offsets {
@@ -165,7 +165,7 @@ func (c *offsetCheck) compareGroup(name string, source *remote.Group, here local
 type offsetPair struct {
 	at    groupPartition
 	share bool
-	topic private.MirrorTopic
+	topic kctlmsg.MirrorTopic
 
 	atSource      mirror.Fact[mirror.Position]
 	source, first int64 // the source's offset now, and in the first look
@@ -179,7 +179,7 @@ type offsetPair struct {
 	movedHere bool  // it has members here, or a client has committed here in this topic
 }
 
-func localOffset(lag private.GroupLag, topic private.MirrorTopic) mirror.LocalOffset {
+func localOffset(lag kctlmsg.GroupLag, topic kctlmsg.MirrorTopic) mirror.LocalOffset {
 	return mirror.OffsetHistory{
 		WrittenMillis: lag.CommittedMs, AdoptedMillis: topic.AdoptedAtMs, ByMirror: lag.Mirrored != nil && *lag.Mirrored,
 		Unread: lag.Unread,
@@ -187,64 +187,64 @@ func localOffset(lag private.GroupLag, topic private.MirrorTopic) mirror.LocalOf
 }
 
 // evaluate returns the finding about the pair, or the zero value if there is none.
-func (o offsetPair) evaluate() private.MirrorFinding {
+func (o offsetPair) evaluate() kctlmsg.MirrorFinding {
 	here := o.local.Offset
 	source := mirror.SourceOffset{Offset: o.source}
 	switch {
 	case !o.local.Exists && o.topic.Ended():
-		return o.finding(private.FindingChanged, "")
+		return o.finding(kctlmsg.FindingChanged, "")
 	case !o.local.Exists:
-		return o.finding(private.FindingDiffers, "")
+		return o.finding(kctlmsg.FindingDiffers, "")
 	case o.readsAtSource && !o.inUse && !o.topic.Ended() && mirror.WouldSkipRecords(source, o.local):
-		return o.finding(private.FindingDiffers, "; "+mirror.SkipAdvice(o.at.group, o.at.Topic, o.share))
+		return o.finding(kctlmsg.FindingDiffers, "; "+mirror.SkipAdvice(o.at.group, o.at.Topic, o.share))
 	case !o.atSource.IsPresent():
 		return o.evaluateLocalOnly()
 	case min(o.first, o.source) <= here && here <= max(o.first, o.source):
-		return private.MirrorFinding{}
+		return kctlmsg.MirrorFinding{}
 	case o.isBeyondMirrored() && here >= o.end:
-		return o.finding(private.FindingIntended, "; the offset in this cluster is at the end of the copied records")
+		return o.finding(kctlmsg.FindingIntended, "; the offset in this cluster is at the end of the copied records")
 	case o.topic.Ended():
 		return o.evaluateEnded()
 	case !mirror.MayWrite(source, o.local) || o.inUse && !mirror.WouldLosePosition(source, o.local):
-		return o.finding(private.FindingIntended,
+		return o.finding(kctlmsg.FindingIntended,
 			"; the group is in use in this cluster, so the mirror does not overwrite its offset")
 	case here < o.source && (o.sourceBusy || o.first != o.source || o.isBeyondMirrored()):
-		return o.finding(private.FindingIncomplete, "; the mirror has not caught up")
+		return o.finding(kctlmsg.FindingIncomplete, "; the mirror has not caught up")
 	}
-	return o.finding(private.FindingDiffers, "")
+	return o.finding(kctlmsg.FindingDiffers, "")
 }
 
 func (o offsetPair) isBeyondMirrored() bool { return o.end >= 0 && o.source > o.end }
 
 // evaluateLocalOnly judges an offset that the source does not have.
-func (o offsetPair) evaluateLocalOnly() private.MirrorFinding {
+func (o offsetPair) evaluateLocalOnly() kctlmsg.MirrorFinding {
 	unconfirmed := mirror.LocalOnlyOffset{Confirmed: true, CopiedFromHere: o.wasAtSource}
 	switch {
 	case o.topic.Ended():
-		return private.MirrorFinding{}
+		return kctlmsg.MirrorFinding{}
 	case !unconfirmed.ShouldRemove(o.local, o.movedHere):
-		return o.finding(private.FindingIntended, "; the mirror does not delete this offset")
+		return o.finding(kctlmsg.FindingIntended, "; the mirror does not delete this offset")
 	case o.atSource.IsAbsent():
-		return o.finding(private.FindingDiffers, ", although the mirror should have deleted this offset")
+		return o.finding(kctlmsg.FindingDiffers, ", although the mirror should have deleted this offset")
 	}
-	return o.finding(private.FindingIncomplete,
+	return o.finding(kctlmsg.FindingIncomplete,
 		"; cannot confirm that the source has no offset: "+o.atSource.Err().Error())
 }
 
 // evaluateEnded judges unequal offsets in a topic whose copy has ended. They are a difference only if
 // no client has changed the offset here, and the clients have not gone back to the source.
-func (o offsetPair) evaluateEnded() private.MirrorFinding {
+func (o offsetPair) evaluateEnded() kctlmsg.MirrorFinding {
 	switch {
 	case o.local.Offset > o.source:
-		return private.MirrorFinding{}
-	case (o.local.Copied || o.local.Stale) && o.topic.State == private.StateStopped:
-		return o.finding(private.FindingDiffers, "")
+		return kctlmsg.MirrorFinding{}
+	case (o.local.Copied || o.local.Stale) && o.topic.State == kctlmsg.StateStopped:
+		return o.finding(kctlmsg.FindingDiffers, "")
 	}
-	return o.finding(private.FindingChanged, "")
+	return o.finding(kctlmsg.FindingChanged, "")
 }
 
 // finding describes both offsets. why continues the sentence.
-func (o offsetPair) finding(kind private.FindingKind, why string) private.MirrorFinding {
+func (o offsetPair) finding(kind kctlmsg.FindingKind, why string) kctlmsg.MirrorFinding {
 	offset := func(has bool, n int64) string {
 		if has {
 			return fmt.Sprint("offset ", n)

@@ -18,51 +18,51 @@ import (
 
 func TestGroupOffsetFindings(t *testing.T) {
 	const none, adoptedAt = -1, 1000
-	byMirror := func(at int64) private.GroupLag {
-		return private.GroupLag{Committed: at, CommittedMs: 2000, End: 100, Mirrored: new(true)}
+	byMirror := func(at int64) kctlmsg.GroupLag {
+		return kctlmsg.GroupLag{Committed: at, CommittedMs: 2000, End: 100, Mirrored: new(true)}
 	}
-	byClient := func(at, ms int64) private.GroupLag {
-		return private.GroupLag{Committed: at, CommittedMs: ms, End: 100, Mirrored: new(false)}
+	byClient := func(at, ms int64) kctlmsg.GroupLag {
+		return kctlmsg.GroupLag{Committed: at, CommittedMs: ms, End: 100, Mirrored: new(false)}
 	}
-	missing := private.GroupLag{Committed: none}
-	running := private.MirrorTopic{State: private.StateMirroring}
-	adopted := private.MirrorTopic{State: private.StateMirroring, AdoptedAtMs: adoptedAt}
-	cutOver := private.MirrorTopic{State: private.StateStopped, Ends: []int64{90}}
+	missing := kctlmsg.GroupLag{Committed: none}
+	running := kctlmsg.MirrorTopic{State: kctlmsg.StateMirroring}
+	adopted := kctlmsg.MirrorTopic{State: kctlmsg.StateMirroring, AdoptedAtMs: adoptedAt}
+	cutOver := kctlmsg.MirrorTopic{State: kctlmsg.StateStopped, Ends: []int64{90}}
 	for _, c := range []struct {
 		name   string
-		topic  private.MirrorTopic
+		topic  kctlmsg.MirrorTopic
 		source []int64 // in each look
-		here   private.GroupLag
-		want   private.FindingKind
+		here   kctlmsg.GroupLag
+		want   kctlmsg.FindingKind
 	}{
 		{"equal", running, []int64{5}, byMirror(5), ""},
-		{"missing", running, []int64{5}, missing, private.FindingDiffers},
-		{"behind", running, []int64{7, 7}, byMirror(5), private.FindingDiffers},
-		{"rewound at the source", running, []int64{3}, byMirror(5), private.FindingDiffers},
-		{"left out by the source", running, []int64{none}, byMirror(5), private.FindingIncomplete},
+		{"missing", running, []int64{5}, missing, kctlmsg.FindingDiffers},
+		{"behind", running, []int64{7, 7}, byMirror(5), kctlmsg.FindingDiffers},
+		{"rewound at the source", running, []int64{3}, byMirror(5), kctlmsg.FindingDiffers},
+		{"left out by the source", running, []int64{none}, byMirror(5), kctlmsg.FindingIncomplete},
 		{"trailing a consumer", running, []int64{4, 9}, byMirror(5), ""},
-		{"far behind a consumer", running, []int64{7, 9}, byMirror(5), private.FindingIncomplete},
-		{"at the end of the copy", running, []int64{120}, byMirror(100), private.FindingIntended},
-		{"waiting for records", running, []int64{120}, byMirror(80), private.FindingIncomplete},
-		{"this cluster's own", running, []int64{none}, byClient(5, 2000), private.FindingIntended},
-		{"tested here", running, []int64{3}, byClient(5, 2000), private.FindingDiffers},
-		{"from before the adoption", adopted, []int64{3}, byClient(5, 500), private.FindingDiffers},
-		{"tested here after the adoption", adopted, []int64{3}, byClient(5, 2000), private.FindingDiffers},
+		{"far behind a consumer", running, []int64{7, 9}, byMirror(5), kctlmsg.FindingIncomplete},
+		{"at the end of the copy", running, []int64{120}, byMirror(100), kctlmsg.FindingIntended},
+		{"waiting for records", running, []int64{120}, byMirror(80), kctlmsg.FindingIncomplete},
+		{"this cluster's own", running, []int64{none}, byClient(5, 2000), kctlmsg.FindingIntended},
+		{"tested here", running, []int64{3}, byClient(5, 2000), kctlmsg.FindingDiffers},
+		{"from before the adoption", adopted, []int64{3}, byClient(5, 500), kctlmsg.FindingDiffers},
+		{"tested here after the adoption", adopted, []int64{3}, byClient(5, 2000), kctlmsg.FindingDiffers},
 		{"read on after the cut-over", cutOver, []int64{3}, byClient(5, 2000), ""},
-		{"rewound after the cut-over", cutOver, []int64{7}, byClient(5, 2000), private.FindingChanged},
-		{"deleted after the cut-over", cutOver, []int64{7}, missing, private.FindingChanged},
+		{"rewound after the cut-over", cutOver, []int64{7}, byClient(5, 2000), kctlmsg.FindingChanged},
+		{"deleted after the cut-over", cutOver, []int64{7}, missing, kctlmsg.FindingChanged},
 		{"cleaned up at the source", cutOver, []int64{none}, byMirror(5), ""},
-		{"a forgotten consumer", cutOver, []int64{7}, byMirror(5), private.FindingDiffers},
+		{"a forgotten consumer", cutOver, []int64{7}, byMirror(5), kctlmsg.FindingDiffers},
 	} {
 		c.topic.Name = "t"
-		check := Job{Mirror: private.Mirror{Topics: []private.MirrorTopic{c.topic}}}.newOffsetCheck()
+		check := Job{Mirror: kctlmsg.Mirror{Topics: []kctlmsg.MirrorTopic{c.topic}}}.newOffsetCheck()
 		tp, here := ops.TopicPartition{Topic: "t"}, localGroup{}
 		if c.here.Committed != none {
-			here.offsets = map[ops.TopicPartition]private.GroupLag{tp: c.here}
+			here.offsets = map[ops.TopicPartition]kctlmsg.GroupLag{tp: c.here}
 		}
 		var found []finding
 		for _, offset := range c.source {
-			source := remote.NewGroup("g", false)
+			source := sourcecluster.NewGroup("g", false)
 			if offset != none {
 				source.Topics = map[string]bool{"t": true}
 				at := mirror.Position{Offset: offset}
@@ -87,9 +87,9 @@ func TestOnlyPersistentDifferencesAreReported(t *testing.T) {
 				keys[1] = "changed later"
 			}
 			for _, key := range keys {
-				found = append(found, finding{private.FindingDiffers.Finding("%s", key), key})
+				found = append(found, finding{kctlmsg.FindingDiffers.Finding("%s", key), key})
 			}
-			return append(found, finding{MirrorFinding: private.FindingIntended.Finding("a note")}), nil
+			return append(found, finding{MirrorFinding: kctlmsg.FindingIntended.Finding("a note")}), nil
 		}
 		found, _ := compareUntilStable(t.Context(), deadline.Done(), GroupOffsets, compare)
 		if r := resultOf(found); r.Outcome != Different || !slices.Equal(r.Notes, []string{"stuck", "a note"}) {
@@ -101,7 +101,7 @@ func TestOnlyPersistentDifferencesAreReported(t *testing.T) {
 func TestPartiallyFailedComparisonHidesNoDifference(t *testing.T) {
 	over := make(chan struct{})
 	close(over)
-	differs, unread := finding{private.FindingDiffers.Finding("offset"), "offset"}, failureFinding("g", kerr.NotCoordinator)
+	differs, unread := finding{kctlmsg.FindingDiffers.Finding("offset"), "offset"}, failureFinding("g", kerr.NotCoordinator)
 	for _, comparers := range [][]finding{{differs, unread}, {unread, differs}} {
 		n := -1
 		found, _ := compareUntilStable(t.Context(), over, GroupOffsets, func(context.Context) ([]finding, error) {

@@ -9,9 +9,9 @@ import (
 )
 
 func TestProcessedShareRecordsAreChangesAndErrorsAreUnknown(t *testing.T) {
-	workers, unread := remote.NewGroup("workers", true), remote.NewGroup("unread", true)
+	workers, unread := sourcecluster.NewGroup("workers", true), sourcecluster.NewGroup("unread", true)
 	workers.Finished, unread.Err = map[string]int64{"jobs": 3, "drained": 0, "no-lag": -1}, io.EOF
-	found := append(processedRecordFindings([]*remote.Group{workers, unread}), missingPermission("the ACLs", "Describe"))
+	found := append(processedRecordFindings([]*sourcecluster.Group{workers, unread}), missingPermission("the ACLs", "Describe"))
 	const want = `topic jobs: after a failback, share group "workers" would receive about 3 already processed records again on the source`
 	changes, unknown := splitChanges(found)
 	if len(changes) != 1 || !strings.HasPrefix(changes[0], want) || len(unknown) != 3 {

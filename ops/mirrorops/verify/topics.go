@@ -26,13 +26,13 @@ type Row struct {
 	ops.TopicPartition
 	Subject Subject
 	Result
-	Missing []private.MissingItem // the one entry of a row with that verdict
+	Missing []kctlmsg.MissingItem // the one entry of a row with that verdict
 	check   *PartitionCheck
 }
 
 // compareTopics compares all partitions of some topics. For up to wait, it lets the copy catch up
 // with what the source held at the start.
-func compareTopics(ctx context.Context, sides rawlog.Clusters, topics []private.MirrorTopic, wait time.Duration) []Row {
+func compareTopics(ctx context.Context, sides rawlog.Clusters, topics []kctlmsg.MirrorTopic, wait time.Duration) []Row {
 	planned := make([][]Row, len(topics))
 	tasks.Each(2*workers, len(topics), func(i int) { planned[i] = planTopic(ctx, sides, topics[i]) })
 	rows := slices.Concat(planned...)
@@ -53,11 +53,11 @@ func notCompared(topic string, partition int32, why error) Row {
 	return Row{
 		Topic: topic, Partition: partition,
 		Subject: Records,
-		Outcome: Incomplete, Notes: []string{"not compared: " + fault.Text(why)},
+		Outcome: Incomplete, Notes: []string{"not compared: " + operr.Text(why)},
 	}
 }
 
-func planTopic(ctx context.Context, sides rawlog.Clusters, status private.MirrorTopic) (rows []Row) {
+func planTopic(ctx context.Context, sides rawlog.Clusters, status kctlmsg.MirrorTopic) (rows []Row) {
 	if status.Deleted && status.Ended() {
 		row := notCompared(status.Name, -1, errors.New("the topic was deleted from this cluster after mirroring ended"))
 		row.Outcome = Empty
@@ -94,13 +94,13 @@ func planPartition(ctx context.Context, t rawlog.Topic, i int, now func() time.T
 	}
 	var failure string
 	for _, p := range t.Partitions {
-		if int(p.Partition) == i && p.State == private.StateFailed {
+		if int(p.Partition) == i && p.State == kctlmsg.StateFailed {
 			failure = p.Error
 		}
 	}
 	return PlanCheck(ctx, Pair{
 		Source: t.Source[i], Destination: t.Local[i], MirroredTo: end, Compacted: t.Compacted(), Failure: failure,
-		Returned:  t.State == private.StateReturning || t.State == private.StateReturned,
+		Returned:  t.State == kctlmsg.StateReturning || t.State == kctlmsg.StateReturned,
 		Retention: commonRetention(t.LocalSettings, t.SourceSettings), Now: now,
 	})
 }

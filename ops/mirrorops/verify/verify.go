@@ -152,7 +152,7 @@ func (c *PartitionCheck) awaitReadableRange(ctx context.Context, deadline <-chan
 		if r.To = max(r.From, min(c.target, copied.Stable, source.Stable)); r.To == c.target {
 			return nil
 		}
-		if tick.Sleep(deadline, 50*time.Millisecond) {
+		if timeutil.Sleep(deadline, 50*time.Millisecond) {
 			continue
 		}
 		if copied.End <= r.To {

@@ -21,14 +21,14 @@ func ServeHTTP(w http.ResponseWriter, r *http.Request, b Backend, bodies *memory
 	if c.Method == http.MethodHead {
 		c.Method = http.MethodGet
 	}
-	body := stall.Body{Pool: bodies, MaxBytes: MaxBodyBytes, Copies: 1} // Backend.Reserve has the others
+	body := slowclient.Body{Pool: bodies, MaxBytes: MaxBodyBytes, Copies: 1} // Backend.Reserve has the others
 	defer body.Release()
 	sent = serveBody(r.Context(), b, c, func() ([]byte, error) {
 		text, err := body.Read(w, r)
 		switch {
-		case errors.Is(err, stall.ErrTooLarge):
+		case errors.Is(err, slowclient.ErrTooLarge):
 			return nil, tooLarge()
-		case errors.Is(err, stall.ErrNoMemory):
+		case errors.Is(err, slowclient.ErrNoMemory):
 			return nil, state.NewBusyError()
 		case err != nil:
 			return nil, state.Errorf(state.CodeBadRequest, "The body could not be read: %v", err)

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/internal/humanize"
 )
 
-// Every broker holds the state in memory, so its size is limited, and package fair keeps a share of
+// Every broker holds the state in memory, so its size is limited, and package fairshare keeps a share of
 // it for each principal. A version or a setting is charged to the principal that has written it,
 // until it is deleted permanently. The principal is in the record, so the charges survive
 // compaction, a restore and a change of leader. Charging the subject's topic would need no header,
@@ -64,7 +64,7 @@ func (s *State) CheckSpace(c Change, d Decision, limit int) error {
 			"broker memory. Only users whose own total stays within %s can still add more, until a small reserve "+
 			"runs out. Permanently delete unused schemas, or increase karst.memory.limit. `kctl doctor` lists the "+
 			"largest subjects.",
-			humanize.Size(int64(limit)), humanize.Size(int64(fair.PerPrincipal(limit))))
+			humanize.Size(int64(limit)), humanize.Size(int64(fairshare.PerPrincipal(limit))))
 	}
 	if !s.mu.contextSpace.Allows(c.Principal, moreContexts, maxContextBytes) {
 		return Errorf(CodeTooLarge, "The registry has too many contexts; use an existing context")

@@ -40,7 +40,7 @@ type tables struct {
 	keyEncodings        map[key][]string     // the other spellings of a key that still have a value
 	cleared             map[string][]int32   // versions that CLEAR_SUBJECT hides, and that have no tombstone
 	counts              Counts
-	space, contextSpace fair.Usage // see capacity.go
+	space, contextSpace fairshare.Usage // see capacity.go
 }
 
 // Counts are the sizes of a State.

@@ -1,5 +1,5 @@
-// Package turns decides when background work may use a disk, and with how many bytes. It is pure;
-// package diskqueue does the waiting and the I/O.
+// Package iopolicy decides when background work may use a disk, and with how many bytes. It is pure;
+// package iosched does the waiting and the I/O.
 //
 // A disk serves requests roughly in their order of arrival, so a request can go first only if few
 // others are there. These rules see to that:
@@ -11,7 +11,7 @@
 //  4. No class waits for another one to finish, so each has a share however busy the others are.
 //  5. While a client waits for a large sync, the syncs have a larger window and are exempt from
 //     rule 2, because the disk's throughput limits that client.
-package turns
+package iopolicy
 
 import "time"
 

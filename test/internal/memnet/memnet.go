@@ -135,7 +135,7 @@ func (p *Process) DialContext(ctx context.Context, _, addr string) (net.Conn, er
 	if err != nil {
 		return nil, opError("dial", err)
 	}
-	for backoff := 2 * p.n.delay; tick.Sleep(ctx.Done(), backoff); backoff = time.Second {
+	for backoff := 2 * p.n.delay; timeutil.Sleep(ctx.Done(), backoff); backoff = time.Second {
 		if c, err := p.connect(to); c != nil || err != nil {
 			return c, err
 		}

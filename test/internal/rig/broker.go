@@ -1,4 +1,4 @@
-package rig
+package testcluster
 
 import (
 	"context"
@@ -79,7 +79,7 @@ func (b *Broker) allSettings() (pairs []string) {
 
 func (b *Broker) launch() {
 	t := b.world.t
-	loaded, err := settings.Load(settings.Options{Sets: b.allSettings(), Embedded: true})
+	loaded, err := configload.Load(configload.Options{Sets: b.allSettings(), Embedded: true})
 	if err != nil {
 		t.Fatal(err)
 	}

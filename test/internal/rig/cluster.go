@@ -1,4 +1,4 @@
-// Package rig runs whole brokers in the test's own process, with the real Raft, gossip, codecs,
+// Package testcluster runs whole brokers in the test's own process, with the real Raft, gossip, codecs,
 // storage, coordinators and health. Package proc runs brokers as processes.
 //
 // Unless an Option says otherwise, the brokers have default settings, and their network and their
@@ -8,7 +8,7 @@
 //
 // The brokers run on the real clock, except in a RunInBubble, which needs the build tag virtualclock.
 // Leap moves their wall clocks in both cases.
-package rig
+package testcluster
 
 import (
 	"errors"

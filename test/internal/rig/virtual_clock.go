@@ -1,6 +1,6 @@
 //go:build virtualclock
 
-package rig
+package testcluster
 
 import (
 	"context"
@@ -35,7 +35,7 @@ func RunInBubble(t *testing.T, test func(*testing.T)) {
 		// Libraries leave sleeping goroutines behind, and the clock stops when the test ends.
 		t.Cleanup(func() { time.Sleep(time.Hour) })
 		t.Cleanup(testkit.Run(t, func(ctx context.Context) error {
-			for tick.Sleep(ctx.Done(), time.Second) {
+			for timeutil.Sleep(ctx.Done(), time.Second) {
 				seconds.Add(1)
 			}
 			return nil
@@ -46,7 +46,7 @@ func RunInBubble(t *testing.T, test func(*testing.T)) {
 
 // watchVirtualClock runs outside the bubble, and ends the process with all stacks if the clock inside stands still.
 func watchVirtualClock(ctx context.Context, seconds *atomic.Int64) {
-	for last := int64(-1); tick.Sleep(ctx.Done(), 3*time.Minute); last = seconds.Load() {
+	for last := int64(-1); timeutil.Sleep(ctx.Done(), 3*time.Minute); last = seconds.Load() {
 		if seconds.Load() == last {
 			debug.SetTraceback("all")
 			panic("the virtual clock stands still: a goroutine spins, or waits for a real socket")

@@ -114,7 +114,7 @@ func (x *Transactor) Start() {
 	x.T.Helper()
 	x.Run(1)
 	x.Go(func(ctx context.Context) {
-		for tick.Sleep(ctx.Done(), 50*time.Millisecond) {
+		for timeutil.Sleep(ctx.Done(), 50*time.Millisecond) {
 			_, _ = x.Next() // the history has the outcome
 		}
 	})

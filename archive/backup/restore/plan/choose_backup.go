@@ -13,7 +13,7 @@ import (
 )
 
 // ValidateRequest refuses a request that contradicts itself.
-func ValidateRequest(q private.RestoreRequest) error {
+func ValidateRequest(q kctlmsg.RestoreRequest) error {
 	reason := ""
 	switch {
 	case q.As != "" && q.Topic == "":
@@ -39,7 +39,7 @@ type Choice struct{ Base, Next metadata.ObjectName }
 
 // CanChoose reports whether the headers of some consecutive backups give the same first choice as
 // those of all would. hasOldest and hasNewest say that the store has no earlier and no later one.
-func CanChoose(heads []archive.BackupHeader, q private.RestoreRequest, hasOldest, hasNewest bool) bool {
+func CanChoose(heads []archive.BackupHeader, q kctlmsg.RestoreRequest, hasOldest, hasNewest bool) bool {
 	earlier, later := false, hasNewest
 	for _, h := range heads {
 		usable := (!h.Partial || q.Partial) && !isLastResort(h, q)
@@ -54,14 +54,14 @@ func CanChoose(heads []archive.BackupHeader, q private.RestoreRequest, hasOldest
 
 // isLastResort reports whether a request takes h only if there is no other point. The point of a
 // deleted topic must not displace the backup of a cluster.
-func isLastResort(h archive.BackupHeader, q private.RestoreRequest) bool {
+func isLastResort(h archive.BackupHeader, q kctlmsg.RestoreRequest) bool {
 	return h.Deletion && q.Topic == ""
 }
 
 // Choices lists the backups that fit a request, the best first. The restore of a single topic takes
 // the first choice that has the topic. heads are the headers of consecutive backups, oldest first,
 // for which CanChoose is true. line is the descent of the store's owner.
-func Choices(heads []archive.BackupHeader, q private.RestoreRequest, lineage archive.Lineage) ([]Choice, error) {
+func Choices(heads []archive.BackupHeader, q kctlmsg.RestoreRequest, lineage archive.Lineage) ([]Choice, error) {
 	if q.Backup != "" && !q.Exact {
 		return choicesByName(heads, q)
 	}
@@ -114,7 +114,7 @@ func Choices(heads []archive.BackupHeader, q private.RestoreRequest, lineage arc
 // and an older backup has some. Scheduled backups go on after somebody has deleted all topics, so
 // the newest is probably not the one that the user wants. The user can still ask for it by name or
 // time.
-func checkNotEmptied(usable []archive.BackupHeader, q private.RestoreRequest) error {
+func checkNotEmptied(usable []archive.BackupHeader, q kctlmsg.RestoreRequest) error {
 	if q.Topic != "" || q.AtMs != 0 {
 		return nil
 	}
@@ -133,7 +133,7 @@ func checkNotEmptied(usable []archive.BackupHeader, q private.RestoreRequest) er
 // skippedPartial returns the newest backup that fits the request's time, if it was skipped only
 // because it is partial, as were all others after the chosen one. The user is then warned, because
 // a single partition without a leader can make all backups partial for days.
-func skippedPartial(heads []archive.BackupHeader, chosen metadata.ObjectName, q private.RestoreRequest,
+func skippedPartial(heads []archive.BackupHeader, chosen metadata.ObjectName, q kctlmsg.RestoreRequest,
 ) (newest archive.BackupHeader, ok bool) {
 	for _, h := range slices.Backward(heads) {
 		switch {
@@ -151,7 +151,7 @@ func skippedPartial(heads []archive.BackupHeader, chosen metadata.ObjectName, q 
 
 // TopicNotFound returns the error for a topic that none of the backups from Choices has. The message says
 // which backups were not searched.
-func TopicNotFound(heads []archive.BackupHeader, q private.RestoreRequest) error {
+func TopicNotFound(heads []archive.BackupHeader, q kctlmsg.RestoreRequest) error {
 	if q.Backup != "" && !q.Exact {
 		return archive.NotFoundf("backup %s does not contain topic %s", q.Backup, q.Topic)
 	}
@@ -166,7 +166,7 @@ func TopicNotFound(heads []archive.BackupHeader, q private.RestoreRequest) error
 		"karst.backup=true%s", when, q.Topic, partial)
 }
 
-func choicesByName(heads []archive.BackupHeader, q private.RestoreRequest) ([]Choice, error) {
+func choicesByName(heads []archive.BackupHeader, q kctlmsg.RestoreRequest) ([]Choice, error) {
 	i := slices.IndexFunc(heads, func(h archive.BackupHeader) bool { return archive.FormatName(h.Name) == q.Backup })
 	switch {
 	case i < 0:

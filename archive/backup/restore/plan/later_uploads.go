@@ -19,7 +19,7 @@ import (
 // backed up, and of topics and partitions that no backup knows. A note names whatever is left.
 
 // TakesOverNewest reports whether a request is for a take-over of the store's newest state.
-func TakesOverNewest(q private.RestoreRequest) bool {
+func TakesOverNewest(q kctlmsg.RestoreRequest) bool {
 	return q.TakeOver && q.Backup == "" && q.AtMs == 0
 }
 

@@ -13,7 +13,7 @@ import (
 
 // New clusters restore from one store, a minute apart, and none of them writes to it.
 func TestEachRestoreUsesHigherLeaderEpochsThanEarlierOnes(t *testing.T) {
-	for _, q := range []private.RestoreRequest{{}, {Topic: "orders"}} {
+	for _, q := range []kctlmsg.RestoreRequest{{}, {Topic: "orders"}} {
 		var last metadata.LeaderEpoch
 		producerIDs := map[int64]bool{}
 		for i := range byte(20) {

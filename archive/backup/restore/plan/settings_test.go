@@ -18,7 +18,7 @@ func TestOldBrokerDefaultsAreKeptOrReported(t *testing.T) {
 	backup.Defaults = map[string]string{
 		"karst.durability": "fsync", "max.compaction.lag.ms": "86400000", "segment.ms": "604800000",
 	}
-	in := Input{Source: Source{Base: backup}, Request: private.RestoreRequest{Topic: "orders"}}
+	in := Input{Source: Source{Base: backup}, Request: kctlmsg.RestoreRequest{Topic: "orders"}}
 	in.View.StaticConfig = map[string]string{"karst.durability": "cache"}
 	im, p := restored(t, in)
 	got := maps.Clone(im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: "orders"}))

@@ -115,13 +115,13 @@ func (r RetainedSource) CommitMarkers(_ PartitionRanges, producers []producer.In
 }
 
 // Describe lists the topic of the undelete, unless it has been deleted again.
-func (r RetainedSource) Describe(im *metadata.Image) []private.RestoredTopic {
+func (r RetainedSource) Describe(im *metadata.Image) []kctlmsg.RestoredTopic {
 	restored := r.Topics[0]
 	t, ok := im.TopicByID(restored.ID)
 	if !ok {
 		return nil
 	}
-	return []private.RestoredTopic{{
+	return []kctlmsg.RestoredTopic{{
 		Name: t.Name, Partitions: len(r.Undeleted), Replicas: len(t.Partitions[0].Replicas), Bytes: restored.Bytes,
 		CopyBytes: restored.Bytes,
 	}}

@@ -32,13 +32,13 @@ const (
 )
 
 // ErrThrottled is a Fault.Err that the server answers with 503 SlowDown. It answers
-// objects.ErrDenied with 403, and any other error with 500.
+// objstore.ErrDenied with 403, and any other error with 500.
 var ErrThrottled = errors.New("slow down")
 
 // Server is an S3 server with one bucket. A fault rule sees object names without the store's
 // prefix, and no name for a Delete.
 type Server struct {
-	*objectstest.Faults
+	*objstoretest.Faults
 	Endpoint string
 	t        testing.TB
 	s3       http.Handler
@@ -52,7 +52,7 @@ func Start(t testing.TB) *Server {
 	if err := backend.CreateBucket(Bucket); err != nil {
 		t.Fatal(err)
 	}
-	s := &Server{Faults: &objectstest.Faults{}, t: t, s3: gofakes3.New(backend).Server()}
+	s := &Server{Faults: &objstoretest.Faults{}, t: t, s3: gofakes3.New(backend).Server()}
 	s.Endpoint = listen(t, s)
 	return s
 }
@@ -78,7 +78,7 @@ func settings(endpoint string) map[string]string {
 
 // Store returns a client for the test's own use: its requests meet no fault and are not counted.
 // The settings in the parameter more, such as karst.store.key, override the defaults.
-func (s *Server) Store(more map[string]string) objects.Store {
+func (s *Server) Store(more map[string]string) objstore.Store {
 	s.t.Helper()
 	all := settings(listen(s.t, s.s3))
 	maps.Copy(all, more)
@@ -93,19 +93,19 @@ func (s *Server) SetRaw(name string, content []byte) {
 		s.raw, _ = s3.New(s3.Options{Store: c, Location: config.StoreLocation{Bucket: Bucket, Path: prefix}})
 		s.t.Cleanup(s.raw.CloseIdleConnections)
 	}
-	if err := s.raw.Put(s.t.Context(), name, objects.Bytes(content)); err != nil {
+	if err := s.raw.Put(s.t.Context(), name, objstore.Bytes(content)); err != nil {
 		s.t.Fatal(err)
 	}
 }
 
 // Open returns a client of the store that the settings name.
-func Open(t testing.TB, settings map[string]string) *objects.Client {
+func Open(t testing.TB, settings map[string]string) *objstore.Client {
 	t.Helper()
 	c, err := config.StoreOf(settings)
 	if err != nil {
 		t.Fatal(err)
 	}
-	store, err := open.Open(c, objects.Options{})
+	store, err := provider.Open(c, objstore.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -133,9 +133,9 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		maps.Copy(w.Header(), resp.Header())
 		w.WriteHeader(resp.Code)
 		_, _ = w.Write(resp.Body.Bytes())
-	case errors.Is(err, objectstest.ErrResponseLost) || r.Context().Err() != nil:
+	case errors.Is(err, objstoretest.ErrResponseLost) || r.Context().Err() != nil:
 		panic(http.ErrAbortHandler)
-	case errors.Is(err, objects.ErrDenied):
+	case errors.Is(err, objstore.ErrDenied):
 		writeError(w, http.StatusForbidden, "AccessDenied")
 	case errors.Is(err, ErrThrottled):
 		writeError(w, http.StatusServiceUnavailable, "SlowDown")
@@ -144,18 +144,18 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func describe(r *http.Request) objectstest.Request {
+func describe(r *http.Request) objstoretest.Request {
 	name := strings.TrimPrefix(r.URL.Path, strings.TrimPrefix(URL, "s3:/")+"/")
 	switch {
 	case r.Method == http.MethodPut:
-		return objectstest.Request{Op: objects.Put, Name: name}
+		return objstoretest.Request{Op: objstore.Put, Name: name}
 	case r.Method != http.MethodGet:
-		return objectstest.Request{Op: objects.Delete}
+		return objstoretest.Request{Op: objstore.Delete}
 	case r.URL.Query().Has("list-type"):
 		_, dir, _ := strings.Cut(r.URL.Query().Get("prefix"), "/")
-		return objectstest.Request{Op: objects.List, Name: dir}
+		return objstoretest.Request{Op: objstore.List, Name: dir}
 	}
-	return objectstest.Request{Op: objects.Get, Name: name}
+	return objstoretest.Request{Op: objstore.Get, Name: name}
 }
 
 func writeError(w http.ResponseWriter, status int, code string) {

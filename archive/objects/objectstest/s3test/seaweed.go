@@ -42,7 +42,7 @@ func StartReal(t testing.TB) *Server {
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) },
 	}
-	s := &Server{Faults: &objectstest.Faults{}, t: t, s3: proxy}
+	s := &Server{Faults: &objstoretest.Faults{}, t: t, s3: proxy}
 	s.Endpoint = listen(t, s)
 	return s
 }

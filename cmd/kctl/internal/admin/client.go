@@ -147,7 +147,7 @@ func Connect(s *ui.Session, c *cli.Context, options ...Option) (*Client, error) 
 // as the originals do, because compose files start them together with the brokers.
 func (l *Client) ping(c *cli.Context) error {
 	waits := func(err error) bool {
-		if errors.Is(err, dial.RateLimitError{}) {
+		if errors.Is(err, clientauth.RateLimitError{}) {
 			return true
 		}
 		starting := isConnRefused(err) || isClosed(err) || errors.Is(err, context.DeadlineExceeded)
@@ -162,7 +162,7 @@ func (l *Client) ping(c *cli.Context) error {
 		defer cancel()
 		err := l.Kafka.Ping(ctx)
 		if errors.Is(err, context.DeadlineExceeded) && l.dialer.rateLimited.Load() {
-			return dial.RateLimitError{}
+			return clientauth.RateLimitError{}
 		}
 		return err
 	})

@@ -167,8 +167,8 @@ func fromLatin1(written string) string {
 }
 
 var (
-	addressName  = pattern.New(`bootstrap|broker.?list|brokers\W*$|servers\W*$|^zookeeper.connect$`)
-	addressValue = pattern.New(`[\w.\]-]:\d{2,5}["',;]*$`)
+	addressName  = lazyregexp.New(`bootstrap|broker.?list|brokers\W*$|servers\W*$|^zookeeper.connect$`)
+	addressValue = lazyregexp.New(`[\w.\]-]:\d{2,5}["',;]*$`)
 )
 
 // checkFileAddress is for a client file without a usable bootstrap.servers. It refuses a file

@@ -15,19 +15,19 @@ import (
 
 // addIAM takes the options of MSK's login module. It refuses all others that could choose an
 // identity, since the login would otherwise be made as somebody else.
-func (p *Properties) addIAM(auth dial.Settings, jaas map[string]string) error {
+func (p *Properties) addIAM(auth clientauth.Settings, jaas map[string]string) error {
 	for _, name := range slices.Sorted(maps.Keys(jaas)) {
 		switch name {
 		case "awsProfileName":
 			if jaas[name] == "" {
 				return exit.Usagef("the JAAS option awsProfileName is empty")
 			}
-			auth[dial.AWSProfile] = jaas[name]
+			auth[clientauth.AWSProfile] = jaas[name]
 		case "awsDebugCreds", "awsMaxRetries", "awsMaxBackOffTimeMs":
 			p.warnf("the JAAS option %s has no effect", name)
 		default:
 			return &exit.Error{
-				Status: exit.Usage, Text: "the JAAS option " + ui.Printable(name) + " is not supported with " + dial.IAM,
+				Status: exit.Usage, Text: "the JAAS option " + ui.Printable(name) + " is not supported with " + clientauth.IAM,
 				Advice: "remove the option. kctl can authenticate with the machine's IAM role, an AWS profile " +
 					"(awsProfileName), or an access key (sasl.username and sasl.password). To assume another " +
 					"role, use credential_process in an AWS profile",
@@ -39,11 +39,11 @@ func (p *Properties) addIAM(auth dial.Settings, jaas map[string]string) error {
 
 // iam returns the mechanism for kctl's own login. It gets the first credentials at once, so that a
 // failure shows here and not in the client's retries.
-func (p *Properties) iam(auth dial.Settings) (sasl.Mechanism, error) {
+func (p *Properties) iam(auth clientauth.Settings) (sasl.Mechanism, error) {
 	if err := p.untrusted.CheckAWSKeys(auth); err != nil {
 		return nil, err
 	}
-	if auth.UsesOwnAWSKeys() && auth[dial.AWSProfile] == "" {
+	if auth.UsesOwnAWSKeys() && auth[clientauth.AWSProfile] == "" {
 		for _, name := range []string{"aws.accessKeyId", "aws.profile"} {
 			if p.systemProperties()[name] != "" {
 				return nil, exit.Usagef("the JVM system property %s is not supported; use the AWS_* environment variables",
@@ -51,7 +51,7 @@ func (p *Properties) iam(auth dial.Settings) (sasl.Mechanism, error) {
 			}
 		}
 		if p.getenv("AWS_ACCESS_KEY_ID") == "" { // the machine's role must not stand in for a profile that fails
-			auth[dial.AWSProfile] = p.getenv("AWS_PROFILE")
+			auth[clientauth.AWSProfile] = p.getenv("AWS_PROFILE")
 		}
 	}
 	keys, err := auth.AWSKeys()
@@ -69,7 +69,7 @@ func (p *Properties) iam(auth dial.Settings) (sasl.Mechanism, error) {
 }
 
 // CheckAWSKeys is CheckSecret for a login for which kctl may have to look for AWS credentials.
-func (f UntrustedFile) CheckAWSKeys(auth dial.Settings) error {
+func (f UntrustedFile) CheckAWSKeys(auth clientauth.Settings) error {
 	if !auth.UsesOwnAWSKeys() {
 		return nil
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 func TestAuthenticationWorksOrReportsUnsupportedSettings(t *testing.T) {
-	hostedtest.StartIAM(t).SetEnv(t)
+	managedkafka.StartIAM(t).SetEnv(t)
 	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", certstest.File(t,
 		"[keys]\naws_access_key_id=A\naws_secret_access_key=hunter2\n[assumed]\nrole_arn=r\n"))
 	const (
@@ -60,7 +60,7 @@ func TestAuthenticationWorksOrReportsUnsupportedSettings(t *testing.T) {
 }
 
 func TestUntrustedFileCannotUseAWSCredentials(t *testing.T) {
-	iam := hostedtest.StartIAM(t).SetEnv(t)
+	iam := managedkafka.StartIAM(t).SetEnv(t)
 	env := enterProject(t, "security.protocol=SASL_SSL sasl.mechanism=AWS_MSK_IAM "+
 		"sasl.jaas.config=IAMLoginModule~required;")
 	if _, said, _ := resolveOnly.Run(t, env, "settle"); !strings.Contains(said, "KCTL_TRUST=") || iam.IssuedKeys() > 0 {
@@ -76,9 +76,9 @@ func TestUntrustedFileCannotUseAWSCredentials(t *testing.T) {
 }
 
 func TestAdviceForAMissingRegionNamesIt(t *testing.T) {
-	hostedtest.StartIAM(t).SetEnv(t)
+	managedkafka.StartIAM(t).SetEnv(t)
 	t.Setenv("AWS_REGION", "")
-	keys, err := dial.Settings{dial.Username: "AKIA1", dial.Password: "hunter2"}.AWSKeys()
+	keys, err := clientauth.Settings{clientauth.Username: "AKIA1", clientauth.Password: "hunter2"}.AWSKeys()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/security/sasl"
 )
 
-var jaasToken = pattern.New(`(?s)/\*.*?\*/|//[^\n]*|"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|[^\s=;"']+|\S`)
+var jaasToken = lazyregexp.New(`(?s)/\*.*?\*/|//[^\n]*|"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|[^\s=;"']+|\S`)
 
 // jaasModule reads `Module required name=value ...;`. As in Kafka, a value is in double quotes, single quotes or none.
 // It accepts more than a broker does, such as a missing semicolon.

@@ -25,8 +25,8 @@ var jvmVariables = []string{
 }
 
 var (
-	jvmArgument = pattern.New(`(?:"[^"]*"|'[^']*'|\S)+`)
-	jvmQuoted   = pattern.New(`"([^"]*)"|'([^']*)'`)
+	jvmArgument = lazyregexp.New(`(?:"[^"]*"|'[^']*'|\S)+`)
+	jvmQuoted   = lazyregexp.New(`"([^"]*)"|'([^']*)'`)
 )
 
 func (p *Properties) systemProperties() map[string]string {
@@ -109,7 +109,7 @@ func servesMechanism(m sasl.Module, mechanism string) bool {
 	switch mechanism {
 	case "OAUTHBEARER":
 		return isBearer
-	case dial.IAM:
+	case clientauth.IAM:
 		return simpleName(m.Class) == "IAMLoginModule"
 	}
 	// As in Java, the user name comes from the first login module that has one, for both PLAIN and

@@ -36,10 +36,10 @@ func (l *Client) RunAccessChange(c *cli.Context, ch ops.Change, change ops.Acces
 // ConfiguredCaller returns the SASL user of the client's own settings. It is for brokers without an
 // authorizer, which do not report who the caller is. It returns nil for a delegation token, whose
 // owner is unknown.
-func (l *Client) ConfiguredCaller() *private.Caller {
+func (l *Client) ConfiguredCaller() *kctlmsg.Caller {
 	settings, err := l.Props.ResolveSettings()
-	if err != nil || strings.EqualFold(settings[dial.TokenAuth], "true") {
+	if err != nil || strings.EqualFold(settings[clientauth.TokenAuth], "true") {
 		return nil
 	}
-	return &private.Caller{Principal: "User:" + settings[dial.Username]}
+	return &kctlmsg.Caller{Principal: "User:" + settings[clientauth.Username]}
 }

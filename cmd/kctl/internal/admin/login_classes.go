@@ -32,7 +32,7 @@ var (
 )
 
 // javaClass keeps other text out of messages, since it may be a misplaced password.
-var javaClass = pattern.New(`^(?:[\w$]+\.)+[\w$]+$|^[\w$]+(?:Module|Handler|Login|Retriever)$`)
+var javaClass = lazyregexp.New(`^(?:[\w$]+\.)+[\w$]+$|^[\w$]+(?:Module|Handler|Login|Retriever)$`)
 
 func simpleName(class string) string { return class[strings.LastIndex(class, ".")+1:] }
 
@@ -40,7 +40,7 @@ func simpleName(class string) string { return class[strings.LastIndex(class, "."
 // them, if anything, and is the result if all classes are known.
 func (p *Properties) checkClasses(mechanism, module string, incomplete error) error {
 	known := kafkaClasses
-	if mechanism == dial.IAM {
+	if mechanism == clientauth.IAM {
 		known = iamClasses
 	}
 	classes := []string{module}
@@ -57,8 +57,8 @@ func (p *Properties) checkClasses(mechanism, module string, incomplete error) er
 	switch {
 	case incomplete != nil:
 		text = fmt.Sprintf("%s, and without that class, %s", text, incomplete)
-	case mechanism == dial.IAM:
-		text += " for " + dial.IAM
+	case mechanism == clientauth.IAM:
+		text += " for " + clientauth.IAM
 	default:
 		p.warnf("%s; authenticating with the remaining client properties only", text)
 		return nil
@@ -68,13 +68,13 @@ func (p *Properties) checkClasses(mechanism, module string, incomplete error) er
 
 func authAdvice(mechanism, classes string) string {
 	switch {
-	case mechanism == dial.IAM || strings.Contains(classes, "amazon.msk."):
+	case mechanism == clientauth.IAM || strings.Contains(classes, "amazon.msk."):
 		return "remove the callback handler classes, and use sasl.mechanism=AWS_MSK_IAM and " +
 			"sasl.jaas.config=software.amazon.msk.auth.iam.IAMLoginModule required;"
 	case strings.Contains(classes, "google.cloud."):
 		return "use sasl.mechanism=PLAIN, with the service account's email address as sasl.username and its " +
 			"base64-encoded key file as sasl.password"
 	}
-	return "use PLAIN or SCRAM with sasl.username and sasl.password, or OAUTHBEARER with " + dial.TokenEndpoint +
-		" or " + dial.Token
+	return "use PLAIN or SCRAM with sasl.username and sasl.password, or OAUTHBEARER with " + clientauth.TokenEndpoint +
+		" or " + clientauth.Token
 }

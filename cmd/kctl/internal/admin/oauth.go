@@ -14,34 +14,34 @@ import (
 )
 
 // addOAuth adds the token, or the way to get one, configured as for Kafka's Java client or for librdkafka.
-func (p *Properties) addOAuth(auth dial.Settings, jaas map[string]string) (err error) {
-	addRenamed(auth, dial.ExtensionPrefix, jaas, "extension_")
+func (p *Properties) addOAuth(auth clientauth.Settings, jaas map[string]string) (err error) {
+	addRenamed(auth, clientauth.ExtensionPrefix, jaas, "extension_")
 	if reference := p.tokenReference(); reference != "" {
-		if auth[dial.Token], err = p.resolveSecret(dial.Token, reference); auth[dial.Token] == "" {
+		if auth[clientauth.Token], err = p.resolveSecret(clientauth.Token, reference); auth[clientauth.Token] == "" {
 			return cmp.Or(err, exit.Usagef("sasl.oauthbearer.token is empty"))
 		}
 		return nil
 	}
-	if p.Values[dial.TokenEndpoint] == "" {
-		addRenamed(auth, dial.ClaimPrefix, jaas, "unsecuredLoginStringClaim_")
+	if p.Values[clientauth.TokenEndpoint] == "" {
+		addRenamed(auth, clientauth.ClaimPrefix, jaas, "unsecuredLoginStringClaim_")
 		return nil
 	}
-	secret, err := p.secret(dial.ClientSecret)
+	secret, err := p.secret(clientauth.ClientSecret)
 	if err != nil {
 		return err
 	}
-	auth[dial.TokenEndpoint] = p.Values[dial.TokenEndpoint]
-	auth[dial.ClientID] = cmp.Or(p.Values[dial.ClientID], jaas["clientId"])
-	auth[dial.ClientSecret] = cmp.Or(secret, jaas["clientSecret"])
-	auth[dial.Scope] = cmp.Or(p.Values[dial.Scope], jaas["scope"])
+	auth[clientauth.TokenEndpoint] = p.Values[clientauth.TokenEndpoint]
+	auth[clientauth.ClientID] = cmp.Or(p.Values[clientauth.ClientID], jaas["clientId"])
+	auth[clientauth.ClientSecret] = cmp.Or(secret, jaas["clientSecret"])
+	auth[clientauth.Scope] = cmp.Or(p.Values[clientauth.Scope], jaas["scope"])
 	// As in Java, the issuer's trust store is named inside the JAAS line.
 	trust, err := (&Properties{Values: jaas, getenv: p.getenv, untrusted: p.untrusted}).resolveTLS()
-	addRenamed(auth, dial.OAuthPrefix, trust, "")
+	addRenamed(auth, clientauth.OAuthPrefix, trust, "")
 	return err
 }
 
 // addRenamed copies the options that start with a prefix, under another prefix.
-func addRenamed(to dial.Settings, toPrefix string, options map[string]string, prefix string) {
+func addRenamed(to clientauth.Settings, toPrefix string, options map[string]string, prefix string) {
 	for name, value := range options {
 		if rest, ok := strings.CutPrefix(name, prefix); ok {
 			to[toPrefix+rest] = value
@@ -52,15 +52,15 @@ func addRenamed(to dial.Settings, toPrefix string, options map[string]string, pr
 // tokenReference returns the configured OAuth token, given literally, as @FILE or as env:NAME. It
 // is empty if the properties configure no such fixed token.
 func (p *Properties) tokenReference() string {
-	if file, ok := strings.CutPrefix(p.Values[dial.TokenEndpoint], "file:"); ok {
-		return cmp.Or(p.Values[dial.Token], "@"+strings.TrimPrefix(file, "//"))
+	if file, ok := strings.CutPrefix(p.Values[clientauth.TokenEndpoint], "file:"); ok {
+		return cmp.Or(p.Values[clientauth.Token], "@"+strings.TrimPrefix(file, "//"))
 	}
-	return p.Values[dial.Token]
+	return p.Values[clientauth.Token]
 }
 
 // oauthBearer gets the first token at once, so that a failure shows here and not in the client's retries.
-func (p *Properties) oauthBearer(auth dial.Settings) (sasl.Mechanism, error) {
-	if first := auth[dial.Token]; first != "" {
+func (p *Properties) oauthBearer(auth clientauth.Settings) (sasl.Mechanism, error) {
+	if first := auth[clientauth.Token]; first != "" {
 		return auth.Bearer(p.storedTokens(first)), nil
 	}
 	tokens, err := auth.TokenSource()
@@ -74,28 +74,28 @@ func (p *Properties) oauthBearer(auth dial.Settings) (sasl.Mechanism, error) {
 
 // storedTokens returns a source of OAuth tokens that reads the configured token again for each
 // login. If reading fails, the source keeps the last token, since the file may be a pipe.
-func (p *Properties) storedTokens(first string) dial.TokenSource {
+func (p *Properties) storedTokens(first string) clientauth.TokenSource {
 	var last atomic.Pointer[string]
 	last.Store(&first)
 	return func(context.Context) (string, error) {
-		if token, _ := p.resolveSecret(dial.Token, p.tokenReference()); token != "" {
+		if token, _ := p.resolveSecret(clientauth.Token, p.tokenReference()); token != "" {
 			last.Store(&token)
 		}
 		return *last.Load(), nil
 	}
 }
 
-func withAdvice(tokens dial.TokenSource) dial.TokenSource {
+func withAdvice(tokens clientauth.TokenSource) clientauth.TokenSource {
 	return func(ctx context.Context) (string, error) {
 		token, err := tokens(ctx)
-		if rejection, ok := errors.AsType[*dial.RejectedError](err); ok {
+		if rejection, ok := errors.AsType[*clientauth.RejectedError](err); ok {
 			return "", &exit.Error{
 				Status: exit.Denied, Text: rejection.Error(),
 				Advice: "check the URL, the client id, the client secret and the scope",
 			}
 		}
 		if err != nil {
-			return "", &exit.Error{Text: "cannot obtain an OAuth token", Err: err, Advice: "check " + dial.TokenEndpoint}
+			return "", &exit.Error{Text: "cannot obtain an OAuth token", Err: err, Advice: "check " + clientauth.TokenEndpoint}
 		}
 		return token, nil
 	}

@@ -54,7 +54,7 @@ func ProjectProfilesPath(s *ui.Session) string {
 	for err == nil {
 		file := filepath.Join(dir, ".kctl.yaml")
 		if _, err := os.Stat(file); err == nil {
-			if !owner.OwnedByOtherUser(file) || isTrusted(s, file) {
+			if !fileowner.OwnedByOtherUser(file) || isTrusted(s, file) {
 				return file
 			}
 			s.WarnOnce("ignoring %s because it is owned by another user; %s", file, UntrustedFile(file).howToTrust())

@@ -108,13 +108,13 @@ func (p *Properties) options(timeout time.Duration) ([]kgo.Opt, *dialer, error) 
 		return nil, nil, err
 	}
 	d := newDialer(timeout, secure)
-	connect := dial.Settings(p.Values).RetryOnRateLimit(d.dial, func() { d.rateLimited.Store(true) })
+	connect := clientauth.Settings(p.Values).RetryOnRateLimit(d.dial, func() { d.rateLimited.Store(true) })
 	return append(append(opts, sasl...), kgo.Dialer(connect)), d, nil
 }
 
 const setupTimeout = "socket.connection.setup.timeout.ms"
 
-func (p *Properties) protocol() string { return dial.Settings(p.Values).SecurityProtocol() }
+func (p *Properties) protocol() string { return clientauth.Settings(p.Values).SecurityProtocol() }
 
 // NewProperties wraps properties that do not come from the connection flags, such as a mirror's.
 func NewProperties(s *ui.Session, values map[string]string, origins map[string][]ui.Origin,
@@ -130,8 +130,8 @@ func NewProperties(s *ui.Session, values map[string]string, origins map[string][
 // ResolveSettings returns the security protocol and the TLS and SASL settings as literal values that a broker
 // can use. It reads the key stores, JAAS text, files and environment variables that the properties
 // refer to. The result has no bootstrap address.
-func (p *Properties) ResolveSettings() (dial.Settings, error) {
-	plain := dial.Settings{dial.Protocol: p.protocol()}
+func (p *Properties) ResolveSettings() (clientauth.Settings, error) {
+	plain := clientauth.Settings{clientauth.Protocol: p.protocol()}
 	withTLS, withSASL, err := plain.UsesTLSAndSASL()
 	if err != nil {
 		return nil, asUsage(err)
@@ -163,7 +163,7 @@ func asUsage(err error) error {
 
 // security returns the TLS settings, if any, and the SASL option.
 func (p *Properties) security() (secure *tls.Config, _ []kgo.Opt, _ error) {
-	withTLS, withSASL, err := dial.Settings(p.Values).UsesTLSAndSASL()
+	withTLS, withSASL, err := clientauth.Settings(p.Values).UsesTLSAndSASL()
 	if err != nil {
 		return nil, nil, asUsage(err)
 	}
@@ -184,8 +184,8 @@ func (p *Properties) sasl() (kgo.Opt, error) {
 	if err != nil {
 		return nil, err
 	}
-	switch auth[dial.Mechanism] {
-	case dial.IAM:
+	switch auth[clientauth.Mechanism] {
+	case clientauth.IAM:
 		m, err := p.iam(auth)
 		return kgo.SASL(m), err
 	case "OAUTHBEARER":
@@ -197,9 +197,9 @@ func (p *Properties) sasl() (kgo.Opt, error) {
 }
 
 // resolveSASL gathers the login from the sasl.* properties and from JAAS, and checks it.
-func (p *Properties) resolveSASL() (dial.Settings, error) {
-	mechanism := strings.ToUpper(p.Values[dial.Mechanism])
-	auth := dial.Settings{dial.Protocol: p.protocol(), dial.Mechanism: mechanism}
+func (p *Properties) resolveSASL() (clientauth.Settings, error) {
+	mechanism := strings.ToUpper(p.Values[clientauth.Mechanism])
+	auth := clientauth.Settings{clientauth.Protocol: p.protocol(), clientauth.Mechanism: mechanism}
 	if err := auth.CheckMechanism(); err != nil {
 		return nil, asUsage(err)
 	}
@@ -216,7 +216,7 @@ func (p *Properties) resolveSASL() (dial.Settings, error) {
 		return nil, err
 	}
 	jaas, malformed := jaasModule(line)
-	if malformed != nil && (user == "" || password == "" || mechanism == dial.IAM) {
+	if malformed != nil && (user == "" || password == "" || mechanism == clientauth.IAM) {
 		return nil, malformed
 	}
 	if p.Values["sasl.jaas.config"] == "" && user == "" && p.needsJAASFile(mechanism) {
@@ -227,8 +227,8 @@ func (p *Properties) resolveSASL() (dial.Settings, error) {
 	switch mechanism {
 	case "OAUTHBEARER":
 		err = p.addOAuth(auth, jaas.Options)
-	case dial.IAM:
-		auth[dial.Username], auth[dial.Password] = user, password
+	case clientauth.IAM:
+		auth[clientauth.Username], auth[clientauth.Password] = user, password
 		err = p.addIAM(auth, jaas.Options)
 	default:
 		user, password = cmp.Or(user, jaas.Options["username"]), cmp.Or(password, jaas.Options["password"])
@@ -236,8 +236,8 @@ func (p *Properties) resolveSASL() (dial.Settings, error) {
 			return nil, p.checkClasses(mechanism, jaas.Class,
 				exit.Usagef("sasl.jaas.config requires both username=... and password=..."))
 		}
-		auth[dial.Username], auth[dial.Password] = user, password
-		auth[dial.TokenAuth] = cmp.Or(p.Values[dial.TokenAuth], jaas.Options["tokenauth"])
+		auth[clientauth.Username], auth[clientauth.Password] = user, password
+		auth[clientauth.TokenAuth] = cmp.Or(p.Values[clientauth.TokenAuth], jaas.Options["tokenauth"])
 	}
 	if err != nil {
 		return nil, err
@@ -249,7 +249,7 @@ func (p *Properties) resolveSASL() (dial.Settings, error) {
 // needsJAASFile reports whether the login for a mechanism must be looked up in the JVM's JAAS
 // file. It need not if the properties say how to get an OAuth token.
 func (p *Properties) needsJAASFile(mechanism string) bool {
-	return mechanism != "OAUTHBEARER" || p.tokenReference()+p.Values[dial.ClientID] == ""
+	return mechanism != "OAUTHBEARER" || p.tokenReference()+p.Values[clientauth.ClientID] == ""
 }
 
 func (p *Properties) warnf(format string, args ...any) {
@@ -289,7 +289,7 @@ func (p *Properties) resolveSecret(name, v string) (string, error) {
 		}
 		return v, nil
 	}
-	if name == dial.Username { // only as a reference can it carry a secret
+	if name == clientauth.Username { // only as a reference can it carry a secret
 		return v, nil
 	}
 	return p.literal(name)

@@ -34,7 +34,7 @@ func normalize(values map[string]string) {
 		switch name {
 		case "acks", "compression.type", "isolation.level":
 			values[name] = word
-		case "enable.idempotence", dial.Verification:
+		case "enable.idempotence", clientauth.Verification:
 			if on, err := strconv.ParseBool(word); err == nil {
 				values[name] = strconv.FormatBool(on)
 			}
@@ -126,15 +126,15 @@ func fetchSizeOption(v string) ([]kgo.Opt, error) {
 }
 
 // trustProperties name the authorities that a client trusts. Without any, it trusts the system's.
-var trustProperties = []string{dial.TrustedCAs, "ssl.ca.location", "ssl.truststore.location"}
+var trustProperties = []string{clientauth.TrustedCAs, "ssl.ca.location", "ssl.truststore.location"}
 
 // CheckEmptyProperties refuses client properties that are given without a value, if the default that would
 // take its place protects less. An empty ssl.endpoint.identification.algorithm is not among them:
 // that is how Java's clients turn the check of the host name off.
 func CheckEmptyProperties(values map[string]string) error {
 	hasValue := func(name string) bool { return strings.TrimSpace(values[name]) != "" }
-	names := []string{dial.Protocol, "isolation.level"}
-	if withTLS, _, _ := dial.Settings(values).UsesTLSAndSASL(); withTLS && !slices.ContainsFunc(trustProperties, hasValue) {
+	names := []string{clientauth.Protocol, "isolation.level"}
+	if withTLS, _, _ := clientauth.Settings(values).UsesTLSAndSASL(); withTLS && !slices.ContainsFunc(trustProperties, hasValue) {
 		names = append(names, trustProperties...)
 	}
 	for _, name := range names {

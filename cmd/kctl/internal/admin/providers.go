@@ -16,15 +16,15 @@ import (
 // declares its own. A connector's file relies on the Connect worker to declare them; without them,
 // the literal text ${env:NAME} would be used as a password.
 func DefaultProviders(lines []properties.Property) []properties.Property {
-	if slices.ContainsFunc(lines, func(l properties.Property) bool { return l.Name == providers.Setting }) {
+	if slices.ContainsFunc(lines, func(l properties.Property) bool { return l.Name == configprovider.Setting }) {
 		return nil
 	}
 	classes := map[string]string{"env": "EnvVar", "file": "File", "dir": "Directory"}
 	names := slices.Sorted(maps.Keys(classes))
-	declared := []properties.Property{{Name: providers.Setting, Value: strings.Join(names, ",")}}
+	declared := []properties.Property{{Name: configprovider.Setting, Value: strings.Join(names, ",")}}
 	for _, name := range names {
 		declared = append(declared, properties.Property{
-			Name:  providers.Setting + "." + name + ".class",
+			Name:  configprovider.Setting + "." + name + ".class",
 			Value: "org.apache.kafka.common.config.provider." + classes[name] + "ConfigProvider",
 		})
 	}
@@ -35,7 +35,7 @@ func DefaultProviders(lines []properties.Property) []properties.Property {
 // Kafka's clients do. It does so only in the properties that kctl uses.
 func resolveProviders(s *ui.Session, values map[string]string) error {
 	var read []ui.Origin
-	r := providers.Resolver{
+	r := configprovider.Resolver{
 		Settings: values,
 		Getenv: func(name string) string {
 			read = append(read, ui.FromVariable(name))
@@ -58,10 +58,10 @@ func resolveProviders(s *ui.Session, values map[string]string) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
-		if name == dial.HostCheck && len(result.Secrets) > 0 && strings.TrimSpace(result.Value) == "" {
+		if name == clientauth.HostCheck && len(result.Secrets) > 0 && strings.TrimSpace(result.Value) == "" {
 			return fmt.Errorf("%s: the config provider reference resolves to an empty string; use %s to disable host "+
 				"name verification",
-				name, dial.NoHostCheck)
+				name, clientauth.NoHostCheck)
 		}
 		values[name], s.ProviderOrigins[name] = result.Value, read
 	}

@@ -23,7 +23,7 @@ func ThrottleFlag() cli.Flag {
 }
 
 // PrintPlan writes each broker's load before and after a plan, and what is copied, to stderr.
-func PrintPlan(s *ui.Session, p private.RebalancePlan, rate partitionops.EffectiveThrottle) {
+func PrintPlan(s *ui.Session, p kctlmsg.RebalancePlan, rate partitionops.EffectiveThrottle) {
 	var table strings.Builder
 	w := tabwriter.NewWriter(&table, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "BROKER\tREPLICAS\tLEADERS\tBYTES\tINCOMING")

@@ -74,7 +74,7 @@ func RegistrySource(s *ui.Session, file string, pairs []string, address string) 
 
 // registryAt returns the source for a list of URLs. It reads each file once: it may be a pipe.
 func (p *Properties) registryAt(list string) (from schemaops.Source, _ error) {
-	p.Values[dial.Protocol] = "SSL"
+	p.Values[clientauth.Protocol] = "SSL"
 	basic, basicErr := p.secret(basicUserInfo)
 	token, tokenErr := p.secret(bearerToken)
 	secure, tlsErr := p.TLSConfig()
@@ -118,11 +118,11 @@ func readRegistryFile(s *ui.Session, file string) (map[string]string, error) {
 	for _, l := range append(DefaultProviders(lines), lines...) {
 		all[PropertyName(l.Name)] = strings.TrimRight(l.Value, " \t")
 	}
-	resolver := providers.Resolver{Settings: all, Getenv: s.Getenv, ReadFile: s.ReadText}
+	resolver := configprovider.Resolver{Settings: all, Getenv: s.Getenv, ReadFile: s.ReadText}
 	for _, written := range slices.Sorted(maps.Keys(all)) {
 		name, known := registryProperty(written)
 		_, overridden := all[registryPrefix+written]
-		if !known || overridden || isTLSProperty(written) && all[dial.Bootstrap] != "" {
+		if !known || overridden || isTLSProperty(written) && all[clientauth.Bootstrap] != "" {
 			continue
 		}
 		result, err := resolver.Resolve(all[written])

@@ -38,7 +38,7 @@ func TestSourceRegistryCredentials(t *testing.T) {
 		{address: "u:canary@r.invalid", want: "must be a URL"},
 		{address: address + "/contexts/.a", want: "all contexts"},
 	} {
-		s, _, warnings := testkit.Session("", map[string]string{"LOGIN": "u:canary"})
+		s, _, warnings := clitest.Session("", map[string]string{"LOGIN": "u:canary"})
 		from, err := RegistrySource(s, certstest.File(t, tt.file), strings.Fields(tt.pairs), tt.address)
 		got := fmt.Sprint(err, warnings)
 		if err == nil {

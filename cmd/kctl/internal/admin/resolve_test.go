@@ -12,38 +12,38 @@ import (
 func TestResolvedSettingsContainNoFileReferences(t *testing.T) {
 	ca := certstest.NewCA("ca")
 	me := ca.Issue("me")
-	for _, tt := range []struct{ given, want dial.Settings }{
-		{dial.Settings{"sasl.password": "unused", "linger.ms": "5"}, dial.Settings{dial.Protocol: "PLAINTEXT"}},
+	for _, tt := range []struct{ given, want clientauth.Settings }{
+		{clientauth.Settings{"sasl.password": "unused", "linger.ms": "5"}, clientauth.Settings{clientauth.Protocol: "PLAINTEXT"}},
 		{
-			dial.Settings{
-				dial.Protocol: "sasl_ssl", dial.Mechanism: "scram-sha-512", dial.HostCheck: "",
+			clientauth.Settings{
+				clientauth.Protocol: "sasl_ssl", clientauth.Mechanism: "scram-sha-512", clientauth.HostCheck: "",
 				"sasl.jaas.config":        `M required username="u" password="p";`,
 				"ssl.truststore.location": certstest.File(t, ca.CertPEM),
 				"ssl.keystore.location":   certstest.File(t, me.KeyPEM+me.CertPEM),
 			},
-			dial.Settings{
-				dial.Protocol: "SASL_SSL", dial.Mechanism: "SCRAM-SHA-512", dial.Username: "u", dial.Password: "p",
-				dial.TrustedCAs: ca.CertPEM, dial.Chain: me.CertPEM, dial.Key: me.KeyPEM, dial.HostCheck: dial.NoHostCheck,
+			clientauth.Settings{
+				clientauth.Protocol: "SASL_SSL", clientauth.Mechanism: "SCRAM-SHA-512", clientauth.Username: "u", clientauth.Password: "p",
+				clientauth.TrustedCAs: ca.CertPEM, clientauth.Chain: me.CertPEM, clientauth.Key: me.KeyPEM, clientauth.HostCheck: clientauth.NoHostCheck,
 			},
 		},
 		{
-			dial.Settings{
-				dial.Protocol: "SASL_PLAINTEXT", dial.Mechanism: "OAUTHBEARER",
-				dial.TokenEndpoint: "file:" + certstest.File(t, "token\n"),
+			clientauth.Settings{
+				clientauth.Protocol: "SASL_PLAINTEXT", clientauth.Mechanism: "OAUTHBEARER",
+				clientauth.TokenEndpoint: "file:" + certstest.File(t, "token\n"),
 			},
-			dial.Settings{dial.Protocol: "SASL_PLAINTEXT", dial.Mechanism: "OAUTHBEARER", dial.Token: "token"},
+			clientauth.Settings{clientauth.Protocol: "SASL_PLAINTEXT", clientauth.Mechanism: "OAUTHBEARER", clientauth.Token: "token"},
 		},
 		{
-			dial.Settings{
-				dial.Protocol: "SASL_PLAINTEXT", dial.Mechanism: "OAUTHBEARER", dial.TokenEndpoint: "https://127.0.0.1:1",
-				dial.ClientSecret: "env:SECRET",
+			clientauth.Settings{
+				clientauth.Protocol: "SASL_PLAINTEXT", clientauth.Mechanism: "OAUTHBEARER", clientauth.TokenEndpoint: "https://127.0.0.1:1",
+				clientauth.ClientSecret: "env:SECRET",
 				"sasl.jaas.config": `M required clientId=c extension_pool=p ssl.truststore.location='` +
 					certstest.File(t, ca.CertPEM) + `';`,
 			},
-			dial.Settings{
-				dial.Protocol: "SASL_PLAINTEXT", dial.Mechanism: "OAUTHBEARER", dial.TokenEndpoint: "https://127.0.0.1:1",
-				dial.ClientID: "c", dial.ClientSecret: "of SECRET", dial.ExtensionPrefix + "pool": "p",
-				dial.OAuthPrefix + dial.TrustedCAs: ca.CertPEM,
+			clientauth.Settings{
+				clientauth.Protocol: "SASL_PLAINTEXT", clientauth.Mechanism: "OAUTHBEARER", clientauth.TokenEndpoint: "https://127.0.0.1:1",
+				clientauth.ClientID: "c", clientauth.ClientSecret: "of SECRET", clientauth.ExtensionPrefix + "pool": "p",
+				clientauth.OAuthPrefix + clientauth.TrustedCAs: ca.CertPEM,
 			},
 		},
 	} {
@@ -51,7 +51,7 @@ func TestResolvedSettingsContainNoFileReferences(t *testing.T) {
 		if diff := cmp.Diff(tt.want, got); err != nil || diff != "" {
 			t.Fatal(err, diff)
 		}
-		got[dial.Bootstrap] = "127.0.0.1:1"
+		got[clientauth.Bootstrap] = "127.0.0.1:1"
 		if _, err := got.Options(); err != nil {
 			t.Errorf("a broker would refuse them: %v", err)
 		}

@@ -59,7 +59,7 @@ func ChooseTarget(s *ui.Session, c *cli.Context, p *Properties) (Target, error) 
 			chosen = profile
 		}
 	}
-	t, own := Target{Seeds: dial.Seeds(chosen.seeds), Source: chosen.name}, dial.Seeds(profile.seeds)
+	t, own := Target{Seeds: clientauth.Seeds(chosen.seeds), Source: chosen.name}, clientauth.Seeds(profile.seeds)
 	// Under one of librdkafka's names, the profile's address counts as the property's.
 	ofProfile := chosen.name == profile.name || chosen == property && p.origins[property.name] == nil
 	if ofProfile || p.profileSetsSecurity() {

@@ -31,20 +31,20 @@ func (p *Properties) TLSConfig() (*tls.Config, error) {
 }
 
 // resolveTLS reads the stores that the ssl.* properties name.
-func (p *Properties) resolveTLS() (dial.Settings, error) {
+func (p *Properties) resolveTLS() (clientauth.Settings, error) {
 	for _, kind := range []string{"ssl.truststore.type", "ssl.keystore.type"} {
 		if t := p.Values[kind]; !slices.Contains([]string{"", "PEM", "JKS", "PKCS12"}, strings.ToUpper(t)) {
 			return nil, exit.Usagef("%s=%s: expected PEM, JKS or PKCS12", kind, t)
 		}
 	}
-	s := dial.Settings{dial.ServerName: p.Values[dial.ServerName], dial.Verification: p.Values[dial.Verification]}
-	if algorithm, set := p.Values[dial.HostCheck]; set {
-		s[dial.HostCheck] = cmp.Or(algorithm, dial.NoHostCheck) // Java's and librdkafka's way to say it
+	s := clientauth.Settings{clientauth.ServerName: p.Values[clientauth.ServerName], clientauth.Verification: p.Values[clientauth.Verification]}
+	if algorithm, set := p.Values[clientauth.HostCheck]; set {
+		s[clientauth.HostCheck] = cmp.Or(algorithm, clientauth.NoHostCheck) // Java's and librdkafka's way to say it
 	}
 	return s, cmp.Or(p.addTrustStore(s), p.addCertificate(s))
 }
 
-func (p *Properties) addTrustStore(s dial.Settings) error {
+func (p *Properties) addTrustStore(s clientauth.Settings) error {
 	data, from, err := p.readStore("ssl.truststore.certificates", "ssl.ca.location", "ssl.truststore.location")
 	if err != nil || from == "" {
 		return err
@@ -64,7 +64,7 @@ func (p *Properties) addTrustStore(s dial.Settings) error {
 	return nil
 }
 
-func (p *Properties) addCertificate(s dial.Settings) error {
+func (p *Properties) addCertificate(s clientauth.Settings) error {
 	data, from, err := p.readStore("ssl.keystore.certificate.chain", "ssl.certificate.location", "ssl.keystore.location")
 	if err != nil || from == "" {
 		return err
@@ -146,10 +146,10 @@ func (p *Properties) readCALocation(path string) (all []byte, _ error) {
 func (l *Client) SecurityAdvice(err error) string {
 	op, _ := errors.AsType[*net.OpError](err)
 	switch {
-	case errors.Is(err, dial.RateLimitError{}):
+	case errors.Is(err, clientauth.RateLimitError{}):
 		return "run the command again; if the error persists, look for clients that reconnect too often, or use a " +
 			"larger MSK broker size"
-	case errors.Is(err, dial.ErrNoRegion):
+	case errors.Is(err, clientauth.ErrNoRegion):
 		return "set the cluster's AWS region, for example AWS_REGION=eu-west-1"
 	case errors.As(err, new(x509.UnknownAuthorityError)):
 		return "specify the certificate authority (CA) that signed the broker's certificate: -X ssl.ca.location=FILE"

@@ -85,7 +85,7 @@ func UntrustedFileInUse(s *ui.Session, c *cli.Context) (UntrustedFile, error) {
 // setting can give a secret away although the user has chosen the brokers, as a token endpoint does.
 func (p *Properties) profileSetsSecurity() bool {
 	for written := range p.profile.Properties {
-		if name := PropertyName(written); name != dial.Bootstrap && dial.IsSetting(name) && p.origins[name] == nil {
+		if name := PropertyName(written); name != clientauth.Bootstrap && clientauth.IsSetting(name) && p.origins[name] == nil {
 			return true
 		}
 	}

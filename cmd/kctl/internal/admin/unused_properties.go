@@ -82,7 +82,7 @@ func whyUnused(inv cmdline.Invocation, name string) string {
 // warnOfUnusedSecurity names the values of -X for a layer that the security protocol lacks. Unlike
 // UnusedPropertyWarnings it needs all sources, because any of them may give the protocol.
 func (l *Client) warnOfUnusedSecurity(given []string) {
-	withTLS, withSASL, _ := dial.Settings(l.Props.Values).UsesTLSAndSASL() // the client's options have checked it
+	withTLS, withSASL, _ := clientauth.Settings(l.Props.Values).UsesTLSAndSASL() // the client's options have checked it
 	for _, pair := range given {
 		written, _, _ := strings.Cut(pair, "=")
 		name := PropertyName(written)

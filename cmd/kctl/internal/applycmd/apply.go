@@ -146,7 +146,7 @@ func apply(s *ui.Session, c *cli.Context) ([]step, error) {
 	for i, s := range p.steps {
 		p.steps[i].status = s.stage.statusOf(s)
 		if p.steps[i].status == ops.Failed {
-			err = cmp.Or(err, exit.Wrap(s.resource, fault.ErrNoResult))
+			err = cmp.Or(err, exit.Wrap(s.resource, operr.ErrNoResult))
 		}
 	}
 	if err == nil && status == ops.Planned && c.Bool("detailed-exitcode") {

@@ -84,7 +84,7 @@ func export(s *ui.Session, c *cli.Context) error {
 
 // omitIfDenied notes a missing permission as a gap, and returns any other error.
 func (e *exporter) omitIfDenied(what string, err error) error {
-	if !fault.IsDenied(err) {
+	if !operr.IsDenied(err) {
 		return err
 	}
 	e.omissions = append(e.omissions, what+", which you are not authorized to describe")
@@ -167,7 +167,7 @@ func (e *exporter) otherResources(ctx context.Context) ([]ops.Resource, error) {
 			e.omissions = append(e.omissions, "the settings of "+r.String()+", which is down")
 		}
 	}
-	return all, fault.FromCode(resp.ErrorCode, nil)
+	return all, operr.FromCode(resp.ErrorCode, nil)
 }
 
 func (e *exporter) addConfigs(ctx context.Context) error {

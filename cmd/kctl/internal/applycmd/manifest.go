@@ -240,7 +240,7 @@ type exactString string
 // MarshalYAML is part of yaml.Marshaler.
 func (t exactString) MarshalYAML() (any, error) { return nodeOf(string(t)), nil }
 
-var needsNoQuotes = pattern.New(`^-?\w([\w.:*/,= -]*[\w*])?$`)
+var needsNoQuotes = lazyregexp.New(`^-?\w([\w.:*/,= -]*[\w*])?$`)
 
 // nodeOf is the reverse of textsOf.
 func nodeOf(texts ...string) (n yaml.Node) {

@@ -216,7 +216,7 @@ func (p *plan) findUsers() (err error) {
 }
 
 // planUsers leaves the caller for the end, because its new connections then need the new password.
-func (p *plan) planUsers(caller *private.Caller) {
+func (p *plan) planUsers(caller *kctlmsg.Caller) {
 	names := slices.Sorted(maps.Keys(p.want.passwords))
 	isCaller := func(name string) bool { return caller != nil && caller.Principal == userPrefix+name }
 	if i := slices.IndexFunc(names, isCaller); i >= 0 {
@@ -244,7 +244,7 @@ func (p *plan) planUser(name string, have ops.Credentials, isCaller bool) {
 		return
 	case err != nil:
 		p.Warn("assuming that the password of user %s has changed, because the current password cannot be checked: %s",
-			name, fault.Text(err))
+			name, operr.Text(err))
 		s.action, s.from = "set", new("unknown")
 	case have != nil:
 		s.action, s.from = "set", s.to

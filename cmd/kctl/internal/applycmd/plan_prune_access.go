@@ -93,7 +93,7 @@ func (p *plan) warnOfUnmentioned() {
 	defer cancel()
 	have, err := listAccess(ctx, p.Optionally())
 	if err != nil {
-		p.Warn("cannot check for users, ACLs and quotas that no file mentions: %s", fault.Text(err))
+		p.Warn("cannot check for users, ACLs and quotas that no file mentions: %s", operr.Text(err))
 	}
 	s, named := p.want.surplusOf(have), p.want.principals()
 	var principals, quotas []string
@@ -121,7 +121,7 @@ func (p *plan) warnOfUnmentioned() {
 }
 
 // findSurplus returns what --prune-access removes. self is admin.Client.ConfiguredCaller.
-func (p *plan) findSurplus(self func() *private.Caller) (*surplus, error) {
+func (p *plan) findSurplus(self func() *kctlmsg.Caller) (*surplus, error) {
 	ctx, cancel := p.withTimeout()
 	defer cancel()
 	have, err := listAccess(ctx, p.Client)
@@ -180,7 +180,7 @@ func (p *plan) protect(s *surplus, why string, principals ...string) {
 }
 
 // protectAdmins keeps the last admins, and the shared ACLs with which the caller manages the cluster.
-func (p *plan) protectAdmins(s *surplus, have accessState, caller *private.Caller) {
+func (p *plan) protectAdmins(s *surplus, have accessState, caller *kctlmsg.Caller) {
 	r := p.want.compareACLs(have.acls)
 	r.Remove = s.acls
 	before, after := r.Admins()

@@ -229,7 +229,7 @@ func (c cluster) outcomeHandler(accept func(ops.Resource)) func(ops.TopicOutcome
 func (c cluster) explainExisting(t ops.TopicOutcome) error {
 	ctx, cancel := c.withTimeout()
 	defer cancel()
-	if _, err := c.Topics(ctx, []string{t.Topic}, true); fault.IsDenied(err) {
+	if _, err := c.Topics(ctx, []string{t.Topic}, true); operr.IsDenied(err) {
 		return &exit.Error{
 			Status: exit.Denied,
 			Text: "topic " + t.Topic + " already exists; comparing it with the manifest requires the Describe and " +

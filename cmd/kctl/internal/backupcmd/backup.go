@@ -94,7 +94,7 @@ func progressPrinter(s *ui.Session) func(archiveops.Progress) {
 	return func(p archiveops.Progress) { report(p.String()) }
 }
 
-func noteTexts(notes []private.Note) []string {
+func noteTexts(notes []kctlmsg.Note) []string {
 	all := []string{}
 	for _, n := range notes {
 		all = append(all, n.Text)
@@ -103,7 +103,7 @@ func noteTexts(notes []private.Note) []string {
 }
 
 // printNotes prints the first few notes of a result. The JSON output has all of them.
-func printNotes(s *ui.Session, notes []private.Note) {
+func printNotes(s *ui.Session, notes []kctlmsg.Note) {
 	const most = 20
 	for _, n := range notes[:min(len(notes), most)] {
 		s.Info("%s", ui.Printable(n.Text))
@@ -114,7 +114,7 @@ func printNotes(s *ui.Session, notes []private.Note) {
 }
 
 // notesColumn returns the column of notes. Tables leave it out, since printNotes prints the notes.
-func notesColumn[T any](key, doc string, notes func(T) []private.Note) output.Column[T] {
+func notesColumn[T any](key, doc string, notes func(T) []kctlmsg.Note) output.Column[T] {
 	return output.Column[T]{Key: key, Head: "-", Doc: doc, Value: func(r T) any { return noteTexts(notes(r)) }}
 }
 
@@ -146,7 +146,7 @@ func withBackups[T any](do func(*ui.Session, *cli.Context, archiveops.BackupRead
 		if err := checkArguments(c); err != nil {
 			return none, err
 		}
-		loaded, err := launch.LoadBroker(s, settings.Options{
+		loaded, err := launch.LoadBroker(s, configload.Options{
 			Flags: map[string]string{"karst.store": c.String("from")}, Sets: c.StringSlice("set"), File: c.String("config"),
 			Environ: os.Environ(), Embedded: true,
 		})

@@ -27,8 +27,8 @@ func timeOrNull(ms int64) *string {
 	return new(units.FormatTimestamp(ms))
 }
 
-func backupColumns(s *ui.Session) []output.Column[private.Backup] {
-	type backup = private.Backup
+func backupColumns(s *ui.Session) []output.Column[kctlmsg.Backup] {
+	type backup = kctlmsg.Backup
 	count := func(key, doc string, wide bool, of func(backup) int64) output.Column[backup] {
 		return output.Column[backup]{Key: key, Doc: doc, Right: true, Wide: wide, Value: func(p backup) any {
 			if p.Error != "" {
@@ -70,7 +70,7 @@ func backupColumns(s *ui.Session) []output.Column[private.Backup] {
 		count("generation", "ownership generation of the object store, incremented by `kctl store claim` and by a "+
 			"restore with --take-over",
 			true, func(p backup) int64 { return p.Generation }),
-		notesColumn("lagging", "what is missing from a partial backup", func(p backup) []private.Note { return p.Lagging }),
+		notesColumn("lagging", "what is missing from a partial backup", func(p backup) []kctlmsg.Note { return p.Lagging }),
 		{Key: "error", Head: "-", Doc: "why the backup is unreadable", Value: func(p backup) any {
 			return output.NilIfEmpty(p.Error)
 		}},
@@ -83,7 +83,7 @@ func backupColumns(s *ui.Session) []output.Column[private.Backup] {
 	}
 }
 
-func expiryText(p private.Backup, now time.Time) string {
+func expiryText(p kctlmsg.Backup, now time.Time) string {
 	switch left := time.UnixMilli(p.ExpiresMs).Sub(now); {
 	case p.Error != "":
 		return ""
@@ -109,7 +109,7 @@ func listCommand(s *ui.Session) *cli.Command {
 	})
 }
 
-func listBackups(s *ui.Session, c *cli.Context, from archiveops.BackupReader) ([]private.Backup, error) {
+func listBackups(s *ui.Session, c *cli.Context, from archiveops.BackupReader) ([]kctlmsg.Backup, error) {
 	backups, err := from.List(c.Context)
 	if err != nil {
 		return nil, err
@@ -117,7 +117,7 @@ func listBackups(s *ui.Session, c *cli.Context, from archiveops.BackupReader) ([
 	if len(backups) == 0 {
 		s.Info("the object store contains no backups")
 	}
-	unreadable := slices.DeleteFunc(slices.Clone(backups), func(p private.Backup) bool { return p.Error == "" })
+	unreadable := slices.DeleteFunc(slices.Clone(backups), func(p kctlmsg.Backup) bool { return p.Error == "" })
 	if len(unreadable) > 0 {
 		return backups, &exit.Error{Status: exit.Unhealthy, Text: fmt.Sprintf("%d of %s cannot be read: %s",
 			len(unreadable), units.Count(len(backups), "backup"), unreadable[0].Error)}
@@ -137,8 +137,8 @@ func createCommand(s *ui.Session) *cli.Command {
 	})
 }
 
-func create(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]private.Backup, error) {
-	var made private.CreatedBackup
+func create(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]kctlmsg.Backup, error) {
+	var made kctlmsg.CreatedBackup
 	ch := cluster.BackupChange(c.Bool("keep"), &made, progressPrinter(s))
 	ch.DryRun = func(context.Context) error { return previewBackup(s, c, cluster) }
 	_, err := runChange(s, c, cluster, ch)
@@ -146,7 +146,7 @@ func create(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]privat
 	if made.Backup == nil {
 		return nil, err
 	}
-	return []private.Backup{*made.Backup}, err
+	return []kctlmsg.Backup{*made.Backup}, err
 }
 
 func previewBackup(s *ui.Session, c *cli.Context, cluster *archiveops.Client) error {
@@ -154,7 +154,7 @@ func previewBackup(s *ui.Session, c *cli.Context, cluster *archiveops.Client) er
 	if err != nil {
 		return err
 	}
-	topics := slices.DeleteFunc(status.Topics(), func(t private.ArchivedTopic) bool { return !t.Backup })
+	topics := slices.DeleteFunc(status.Topics(), func(t kctlmsg.ArchivedTopic) bool { return !t.Backup })
 	s.Info("a backup would cover %s; %s", units.Count(len(topics), "topic"), status.Summary(s.Now()))
 	return nil
 }
@@ -170,12 +170,12 @@ func deleteCommand(s *ui.Session) *cli.Command {
 	})
 }
 
-func deleteBackup(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]private.Backup, error) {
+func deleteBackup(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]kctlmsg.Backup, error) {
 	p, err := cluster.Delete(c.Context, c.Args().First(), true)
 	if err != nil {
 		return nil, err
 	}
-	p.Lagging = slices.DeleteFunc(p.Lagging, func(n private.Note) bool {
+	p.Lagging = slices.DeleteFunc(p.Lagging, func(n kctlmsg.Note) bool {
 		if n.Topic != "" {
 			s.Warn("%s", ui.Printable(n.Text))
 		}
@@ -194,10 +194,10 @@ func deleteBackup(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]
 	if status == ops.Done {
 		s.Info("the backup was deleted")
 	}
-	return []private.Backup{p}, nil
+	return []kctlmsg.Backup{p}, nil
 }
 
-func describeBackup(p private.Backup, now time.Time) string {
+func describeBackup(p kctlmsg.Backup, now time.Time) string {
 	if p.Error != "" {
 		return "backup " + p.Name
 	}

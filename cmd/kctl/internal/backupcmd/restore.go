@@ -61,9 +61,9 @@ func restoreCommand(s *ui.Session) *cli.Command {
 
 // restoreResult is the result of a restore: its plan and its status.
 type restoreResult struct {
-	private.RestorePlan
+	kctlmsg.RestorePlan
 	status string
-	lost   []private.LostOffsets // nil until the restore has ended
+	lost   []kctlmsg.LostOffsets // nil until the restore has ended
 }
 
 func restoreColumns() []output.Column[restoreResult] {
@@ -86,7 +86,7 @@ func restoreColumns() []output.Column[restoreResult] {
 		{Key: "quotas", Doc: "number of quotas that the restore adds", Value: func(r restoreResult) any { return r.Quotas }},
 		{Key: "tokens", Doc: "number of tokens that the restore adds", Value: func(r restoreResult) any { return r.Tokens }},
 		notesColumn("notes", "differences between the backup and the restored state",
-			func(r restoreResult) []private.Note { return r.Notes }),
+			func(r restoreResult) []kctlmsg.Note { return r.Notes }),
 		{
 			Key: "lost", Head: "-", Value: func(r restoreResult) any { return r.lost },
 			Doc: "offset ranges that --partial skipped, each with topic, partition, first_offset, last_offset and " +
@@ -101,7 +101,7 @@ func restoreColumns() []output.Column[restoreResult] {
 }
 
 func printRestored(_ *ui.Session, p *output.Printer, r restoreResult) error {
-	type row = private.RestoredTopic
+	type row = kctlmsg.RestoredTopic
 	return output.PrintTable(p, []output.Column[row]{
 		{Key: "topic", Value: func(t row) any { return t.Name }},
 		{Key: "partitions", Right: true, Value: func(t row) any { return t.Partitions }},
@@ -112,8 +112,8 @@ func printRestored(_ *ui.Session, p *output.Printer, r restoreResult) error {
 	}, r.Topics)
 }
 
-func restoreRequest(s *ui.Session, c *cli.Context) (q private.RestoreRequest, _ error) {
-	q = private.RestoreRequest{
+func restoreRequest(s *ui.Session, c *cli.Context) (q kctlmsg.RestoreRequest, _ error) {
+	q = kctlmsg.RestoreRequest{
 		Topic: c.String("topic"), As: c.String("as"), Backup: c.String("point"), From: c.String("from"),
 		Exact: c.Bool("exact"), Partial: c.Bool("partial"), TakeOver: c.Bool("take-over"),
 		OwnerIsGone: c.Bool("owner-is-gone"),
@@ -164,7 +164,7 @@ func restore(s *ui.Session, c *cli.Context) (*restoreResult, error) {
 }
 
 // runRestore shows the plan first, and then requests the restore.
-func runRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, q private.RestoreRequest,
+func runRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, q kctlmsg.RestoreRequest,
 ) (*restoreResult, error) {
 	var err error
 	if c.Bool("resume") {
@@ -194,19 +194,19 @@ func runRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, q pri
 	}
 	noteIfInterrupted(s, err)
 	r := &restoreResult{RestorePlan: job.Plan, status: status}
-	newNotes := slices.DeleteFunc(job.LastStatus.Notes, func(n private.Note) bool { return slices.Contains(r.Notes, n) })
+	newNotes := slices.DeleteFunc(job.LastStatus.Notes, func(n kctlmsg.Note) bool { return slices.Contains(r.Notes, n) })
 	if status == ops.Planned {
 		newNotes = append(newNotes, archiveops.UncheckedNote(shown, q.From))
 	}
 	printNotes(s, newNotes)
 	r.Notes = append(r.Notes, newNotes...)
-	if job.LastStatus.State == private.RestoreDone {
+	if job.LastStatus.State == kctlmsg.RestoreDone {
 		r.lost = output.EmptyIfNil(job.LastStatus.Lost)
 	}
 	return r, err
 }
 
-func printPlan(s *ui.Session, p private.RestorePlan) {
+func printPlan(s *ui.Session, p kctlmsg.RestorePlan) {
 	if p.Resumed {
 		s.Info("this restore was already started; kctl will show its progress, and will resume the restore if it has " +
 			"failed")
@@ -220,7 +220,7 @@ func printPlan(s *ui.Session, p private.RestorePlan) {
 	printNotes(s, p.Notes)
 }
 
-func followRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, id string) (private.RestoreStatus, error) {
+func followRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, id string) (kctlmsg.RestoreStatus, error) {
 	ended, err := cluster.FollowRestore(c.Context, id, progressPrinter(s))
 	noteIfInterrupted(s, err)
 	return ended, err

@@ -33,7 +33,7 @@ func statusCommand(s *ui.Session) *cli.Command {
 
 func statusColumns(s *ui.Session) []output.Column[health.ArchiveReports] {
 	type status = health.ArchiveReports
-	ofBackups := func(value func(*private.BackupStatus) any) func(status) any {
+	ofBackups := func(value func(*kctlmsg.BackupStatus) any) func(status) any {
 		return func(a status) any {
 			if a.Backups() == nil {
 				return nil
@@ -41,7 +41,7 @@ func statusColumns(s *ui.Session) []output.Column[health.ArchiveReports] {
 			return value(a.Backups())
 		}
 	}
-	ago := func(millis func(*private.BackupStatus) int64) func(status) string {
+	ago := func(millis func(*kctlmsg.BackupStatus) int64) func(status) string {
 		return func(a status) string {
 			if a.Backups() == nil || millis(a.Backups()) == 0 {
 				return "not yet"
@@ -53,24 +53,24 @@ func statusColumns(s *ui.Session) []output.Column[health.ArchiveReports] {
 		{Key: "store", Doc: "URL of the object store", Value: func(a status) any { return output.NilIfEmpty(a.Store()) }},
 		{
 			Key: "enabled", Head: "-", Doc: "whether any topic is backed up; null if unknown",
-			Value: ofBackups(func(b *private.BackupStatus) any { return b.Enabled }),
+			Value: ofBackups(func(b *kctlmsg.BackupStatus) any { return b.Enabled }),
 		},
 		{
 			Key: "interval_ms", Head: "BACKUPS", Doc: "backup interval in milliseconds; 0 if backups are created " +
 				"only on demand",
-			Value: ofBackups(func(b *private.BackupStatus) any { return b.IntervalMs }),
+			Value: ofBackups(func(b *kctlmsg.BackupStatus) any { return b.IntervalMs }),
 			Text:  func(a status) string { return archiveops.ScheduleText(a.Backups()) },
 		},
 		{
 			Key: "last_good_time", Head: "LAST GOOD",
 			Doc: "time of the newest complete backup with no missing objects; null if there is no such backup or " +
 				"the backup status is unknown",
-			Value: ofBackups(func(b *private.BackupStatus) any { return timeOrNull(b.LastGoodMs) }),
+			Value: ofBackups(func(b *kctlmsg.BackupStatus) any { return timeOrNull(b.LastGoodMs) }),
 			Text:  func(a status) string { return health.LastBackupText(a.Backups(), s.Now()) },
 		},
 		{
 			Key: "last_good_point", Head: "LAST GOOD NAME", Doc: "name of the last good backup",
-			Value: ofBackups(func(b *private.BackupStatus) any { return output.NilIfEmpty(b.LastGood) }),
+			Value: ofBackups(func(b *kctlmsg.BackupStatus) any { return output.NilIfEmpty(b.LastGood) }),
 		},
 		{
 			Key: "restore",
@@ -82,14 +82,14 @@ func statusColumns(s *ui.Session) []output.Column[health.ArchiveReports] {
 		{
 			Key: "checked_time", Head: "CHECKED", Doc: "when the controller last checked for missing objects; null " +
 				"if it has not checked yet",
-			Value: ofBackups(func(b *private.BackupStatus) any { return timeOrNull(b.CheckedMs) }),
-			Text:  ago(func(b *private.BackupStatus) int64 { return b.CheckedMs }),
+			Value: ofBackups(func(b *kctlmsg.BackupStatus) any { return timeOrNull(b.CheckedMs) }),
+			Text:  ago(func(b *kctlmsg.BackupStatus) int64 { return b.CheckedMs }),
 		},
 		{
 			Key: "sampled_time", Head: "SAMPLE READ", Doc: "when the controller last read a sample of the newest " +
 				"backup; null if it has not read one yet",
-			Value: ofBackups(func(b *private.BackupStatus) any { return timeOrNull(b.SampledMs) }),
-			Text:  ago(func(b *private.BackupStatus) int64 { return b.SampledMs }),
+			Value: ofBackups(func(b *kctlmsg.BackupStatus) any { return timeOrNull(b.SampledMs) }),
+			Text:  ago(func(b *kctlmsg.BackupStatus) int64 { return b.SampledMs }),
 		},
 		{
 			Key: "encryption", Head: "-",
@@ -101,11 +101,11 @@ func statusColumns(s *ui.Session) []output.Column[health.ArchiveReports] {
 	}
 }
 
-func encryptionObject(e *private.EncryptionStatus) any {
+func encryptionObject(e *kctlmsg.EncryptionStatus) any {
 	if e == nil {
 		return nil
 	}
-	count := func(n private.ObjectCount) output.Object {
+	count := func(n kctlmsg.ObjectCount) output.Object {
 		return output.Object{
 			{Key: "objects", Value: n.Objects}, {Key: "bytes", Value: n.Bytes}, {Key: "backups", Value: n.Backups},
 		}
@@ -123,7 +123,7 @@ func encryptionObject(e *private.EncryptionStatus) any {
 	}
 }
 
-func restoreObject(r *private.RestoreStatus, now time.Time) any {
+func restoreObject(r *kctlmsg.RestoreStatus, now time.Time) any {
 	if r == nil {
 		return nil
 	}
@@ -143,7 +143,7 @@ func restoreObject(r *private.RestoreStatus, now time.Time) any {
 	}
 }
 
-func restoreText(r *private.RestoreStatus, now time.Time) string {
+func restoreText(r *kctlmsg.RestoreStatus, now time.Time) string {
 	if r == nil {
 		return ""
 	}
@@ -152,7 +152,7 @@ func restoreText(r *private.RestoreStatus, now time.Time) string {
 		source = "the retained logs"
 	}
 	text := fmt.Sprintf("%s from %s: %s", archiveops.RestoreSubject(*r), source, r.State)
-	if r.State == private.RestoreRunning {
+	if r.State == kctlmsg.RestoreRunning {
 		text += ", " + archiveops.RestoreProgress(*r, now).String()
 	} else if r.EndedMs > 0 {
 		text += " " + units.FormatAgo(time.UnixMilli(r.EndedMs), now)

@@ -61,8 +61,8 @@ func StoreCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-func topicColumns() []output.Column[private.ArchivedTopic] {
-	type topic = private.ArchivedTopic
+func topicColumns() []output.Column[kctlmsg.ArchivedTopic] {
+	type topic = kctlmsg.ArchivedTopic
 	return []output.Column[topic]{
 		{Key: "topic", Doc: "topic name", Value: func(t topic) any { return t.Name }},
 		{Key: "tiered", Doc: "remote.storage.enable", Value: func(t topic) any { return t.Tiered }},
@@ -106,7 +106,7 @@ func topicColumns() []output.Column[private.ArchivedTopic] {
 	}
 }
 
-func storeStatus(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]private.ArchivedTopic, error) {
+func storeStatus(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]kctlmsg.ArchivedTopic, error) {
 	status, err := statusOfStore(c, cluster)
 	if err != nil {
 		return nil, err
@@ -123,7 +123,7 @@ func storeStatus(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]p
 type checkResult struct {
 	broker int32
 	store  string
-	private.StoreStep
+	kctlmsg.StoreStep
 }
 
 func (r checkResult) result() string {
@@ -169,7 +169,7 @@ func checkStore(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (rows
 	var missing []string
 	for _, k := range checks {
 		if k.Err() != nil {
-			k.Steps = append(k.Steps, private.StoreStep{Error: k.Reason})
+			k.Steps = append(k.Steps, kctlmsg.StoreStep{Error: k.Reason})
 		}
 		for _, step := range k.Steps {
 			r := checkResult{k.Broker, k.Store, step}
@@ -205,7 +205,7 @@ func adviceForAccess(store string, missing []string) string {
 
 // claimResult is the result of taking ownership of the object store, with the status to print.
 type claimResult struct {
-	private.ClaimStoreResponse
+	kctlmsg.ClaimStoreResponse
 	status string
 }
 
@@ -225,12 +225,12 @@ func claimColumns() []output.Column[claimResult] {
 			Key: "status", Doc: "planned, done, or unchanged if the cluster is already the owner",
 			Value: func(r claimResult) any { return r.status },
 		},
-		notesColumn("notes", "additional information and warnings", func(r claimResult) []private.Note { return r.Notes }),
+		notesColumn("notes", "additional information and warnings", func(r claimResult) []kctlmsg.Note { return r.Notes }),
 	}
 }
 
 func claimStore(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (claimResult, error) {
-	q := private.ClaimStoreRequest{DryRun: true, OtherLosesStore: c.Bool("other-loses-store")}
+	q := kctlmsg.ClaimStoreRequest{DryRun: true, OtherLosesStore: c.Bool("other-loses-store")}
 	plan, err := cluster.ClaimStore(c.Context, q)
 	printNotes(s, plan.Notes)
 	switch {

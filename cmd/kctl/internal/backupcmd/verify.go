@@ -30,8 +30,8 @@ func verifyCommand(s *ui.Session) *cli.Command {
 	})
 }
 
-func verifyColumns() []output.Column[private.VerifyBackupResponse] {
-	type row = private.VerifyBackupResponse
+func verifyColumns() []output.Column[kctlmsg.VerifyBackupResponse] {
+	type row = kctlmsg.VerifyBackupResponse
 	return []output.Column[row]{
 		{Key: "point", Doc: "backup name", Value: func(r row) any { return r.Backup.Name }},
 		{Key: "time", Doc: "time at which the backup was taken", Value: func(r row) any { return timeOrNull(r.Backup.TimeMs) }},
@@ -48,20 +48,20 @@ func verifyColumns() []output.Column[private.VerifyBackupResponse] {
 			}
 			return "intact"
 		}},
-		notesColumn("problems", "what is missing or corrupt", func(r row) []private.Note { return r.Problems }),
+		notesColumn("problems", "what is missing or corrupt", func(r row) []kctlmsg.Note { return r.Problems }),
 	}
 }
 
-func verify(s *ui.Session, c *cli.Context, from archiveops.BackupReader) (rows []private.VerifyBackupResponse, _ error) {
+func verify(s *ui.Session, c *cli.Context, from archiveops.BackupReader) (rows []kctlmsg.VerifyBackupResponse, _ error) {
 	backups, err := backupsToVerify(c, from)
 	if err != nil {
 		return nil, err
 	}
 	corrupt, report := 0, progressPrinter(s)
 	for i, p := range backups {
-		r := private.VerifyBackupResponse{Backup: p, Problems: []private.Note{{Text: p.Error}}}
+		r := kctlmsg.VerifyBackupResponse{Backup: p, Problems: []kctlmsg.Note{{Text: p.Error}}}
 		if p.Error == "" {
-			q := private.VerifyBackupRequest{Backup: p.Name, Deep: c.Bool("deep")}
+			q := kctlmsg.VerifyBackupRequest{Backup: p.Name, Deep: c.Bool("deep")}
 			if n := len(rows) - 1; n >= 0 && listsAllCorruption(rows[n]) { // neighbours share most of their objects
 				q.After, q.CorruptObjects = rows[n].Backup.Name, rows[n].CorruptObjects
 			}
@@ -100,15 +100,15 @@ func verify(s *ui.Session, c *cli.Context, from archiveops.BackupReader) (rows [
 
 // listsAllCorruption reports whether a check has found every object intact that it does not list as
 // damaged.
-func listsAllCorruption(r private.VerifyBackupResponse) bool {
-	return len(r.Problems) == 0 || len(r.CorruptObjects) > 0 && len(r.CorruptObjects) < private.MaxCorruptObjects
+func listsAllCorruption(r kctlmsg.VerifyBackupResponse) bool {
+	return len(r.Problems) == 0 || len(r.CorruptObjects) > 0 && len(r.CorruptObjects) < kctlmsg.MaxCorruptObjects
 }
 
 // backupsToVerify returns the backups that the command line selects. An entry without a name stands
 // for the newest complete backup.
-func backupsToVerify(c *cli.Context, from archiveops.BackupReader) ([]private.Backup, error) {
+func backupsToVerify(c *cli.Context, from archiveops.BackupReader) ([]kctlmsg.Backup, error) {
 	if !c.Bool("all") {
-		return []private.Backup{{Name: c.Args().First()}}, nil
+		return []kctlmsg.Backup{{Name: c.Args().First()}}, nil
 	}
 	if c.NArg() > 0 {
 		return nil, exit.Usagef("specify either a backup name or --all, not both")

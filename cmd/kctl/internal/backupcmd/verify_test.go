@@ -18,15 +18,15 @@ import (
 // expiringBackups lists three points, of which these are gone when they are read.
 type expiringBackups []string
 
-func (expiringBackups) List(context.Context) ([]private.Backup, error) {
-	return []private.Backup{{Name: "a"}, {Name: "b"}, {Name: "c"}}, nil
+func (expiringBackups) List(context.Context) ([]kctlmsg.Backup, error) {
+	return []kctlmsg.Backup{{Name: "a"}, {Name: "b"}, {Name: "c"}}, nil
 }
 
-func (e expiringBackups) VerifyStep(_ context.Context, q private.VerifyBackupRequest) (private.VerifyBackupResponse, error) {
+func (e expiringBackups) VerifyStep(_ context.Context, q kctlmsg.VerifyBackupRequest) (kctlmsg.VerifyBackupResponse, error) {
 	if slices.Contains(e, q.Backup) {
-		return private.VerifyBackupResponse{}, &fault.Error{Kind: fault.NotFound, Text: "no such backup"}
+		return kctlmsg.VerifyBackupResponse{}, &operr.Error{Kind: operr.NotFound, Text: "no such backup"}
 	}
-	return private.VerifyBackupResponse{Backup: private.Backup{Name: q.Backup}}, nil
+	return kctlmsg.VerifyBackupResponse{Backup: kctlmsg.Backup{Name: q.Backup}}, nil
 }
 
 func TestVerifyAllSkipsExpiredBackupsUnlessAllExpired(t *testing.T) {

@@ -214,7 +214,7 @@ func servedCerts(s *ui.Session, c *cli.Context) (all []sourcedCert, err error) {
 		return nil, err
 	}
 	for _, addr := range l.Seeds {
-		conn, err := (&tls.Dialer{Config: dial.ForBroker(config, addr)}).DialContext(ctx, "tcp", addr)
+		conn, err := (&tls.Dialer{Config: clientauth.ForBroker(config, addr)}).DialContext(ctx, "tcp", addr)
 		if errors.As(err, new(*tls.CertificateVerificationError)) || errors.As(err, new(x509.CertificateInvalidError)) {
 			return nil, &exit.Error{
 				Status: Critical, Text: "CRITICAL: " + addr, Err: err, Advice: l.SecurityAdvice(err), CheckResult: true,
@@ -226,7 +226,7 @@ func servedCerts(s *ui.Session, c *cli.Context) (all []sourcedCert, err error) {
 		state := conn.(*tls.Conn).ConnectionState()
 		conn.Close()
 		chain := state.PeerCertificates
-		if verified, err := dial.VerifyChains(config.RootCAs, chain); err == nil {
+		if verified, err := clientauth.VerifyChains(config.RootCAs, chain); err == nil {
 			chain = certs.LongestLasting(verified) // includes the root
 		}
 		for _, x := range chain {

@@ -57,7 +57,7 @@ func TestFailedCheckIsNotReportedAsUsageError(t *testing.T) {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			_, _ = w.Write([]byte(body))
 		}))
-		_, stderr, status := testkit.Tree(Command).Run(t, nil, "check health --http-addr "+server.URL)
+		_, stderr, status := clitest.Tree(Command).Run(t, nil, "check health --http-addr "+server.URL)
 		server.Close()
 		if status != Critical || !strings.Contains(stderr, "CRITICAL") || strings.Contains(stderr, "--help") {
 			t.Errorf("%s: status %d, %s", body, status, stderr)

@@ -43,8 +43,8 @@ authorizer.class.name=karst
 `
 
 var (
-	hostPattern   = pattern.New(`^(\*\.)?\w[\w.-]*$`)
-	clientPattern = pattern.New(`^\w[\w.@-]*$`)
+	hostPattern   = lazyregexp.New(`^(\*\.)?\w[\w.-]*$`)
+	clientPattern = lazyregexp.New(`^\w[\w.@-]*$`)
 )
 
 type issuedRow struct {

@@ -42,7 +42,7 @@ func Command(s *ui.Session) *cli.Command {
 
 // diskSpace sums up a broker's file systems. fullest is the used percentage of the fullest one.
 func diskSpace(r health.Member) (used, total, fullest int64) {
-	for _, d := range private.Disks(r.Node.Dirs) {
+	for _, d := range kctlmsg.Disks(r.Node.Dirs) {
 		used, total, fullest = used+d.Total-d.Usable, total+d.Total, max(fullest, (d.Total-d.Usable)*100/d.Total)
 	}
 	return used, total, fullest

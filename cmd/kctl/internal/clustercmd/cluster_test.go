@@ -11,7 +11,7 @@ import (
 )
 
 func TestRejectionIsClassifiedByErrorCode(t *testing.T) {
-	f := private.Failure{Code: 42, Reason: "other words"}
+	f := kctlmsg.Failure{Code: 42, Reason: "other words"}
 	if status, _ := exit.Classify(brokerops.ResponseError(nil, f)); status != exit.Precondition {
 		t.Errorf("%+v: status %d", f, status)
 	}
@@ -19,8 +19,8 @@ func TestRejectionIsClassifiedByErrorCode(t *testing.T) {
 
 func TestDrainingBrokersAreNotReportedAsMissing(t *testing.T) {
 	sn := health.Cluster{
-		Nodes:   map[int32]private.Node{1: {}, 2: {}},
-		Brokers: []private.Broker{{ID: 1, State: "draining"}, {ID: 2, State: "draining"}},
+		Nodes:   map[int32]kctlmsg.Node{1: {}, 2: {}},
+		Brokers: []kctlmsg.Broker{{ID: 1, State: "draining"}, {ID: 2, State: "draining"}},
 	}
 	for least, missing := range map[int]bool{1: false, 2: false, 3: true} {
 		reasons := healthReasons(sn, least)

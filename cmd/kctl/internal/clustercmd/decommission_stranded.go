@@ -20,7 +20,7 @@ import (
 
 // printStranded lists the replicas that cannot move off a broker. Consecutive partitions of a
 // topic share a line if giving them up has the same outcome.
-func printStranded(s *ui.Session, id int32, all []private.StrandedReplica) {
+func printStranded(s *ui.Session, id int32, all []kctlmsg.StrandedReplica) {
 	if len(all) == 0 {
 		return
 	}
@@ -38,7 +38,7 @@ func printStranded(s *ui.Session, id int32, all []private.StrandedReplica) {
 
 // outcomeIfAbandoned says what becomes of a partition if the decommission abandons a replica that
 // cannot be moved.
-func outcomeIfAbandoned(r private.StrandedReplica) (text string) {
+func outcomeIfAbandoned(r kctlmsg.StrandedReplica) (text string) {
 	switch {
 	case !r.Lost && len(r.AlsoDown) > 0:
 		return "loses this replica, and remains leaderless while waiting for " + health.BrokerList(r.AlsoDown)
@@ -73,7 +73,7 @@ var internalTopicContents = map[string]string{
 // awaitServing waits until the partitions that lost their replicas serve clients again. Copying
 // from the object store takes as long as a reassignment, so only an explicit --timeout limits the
 // wait.
-func awaitServing(s *ui.Session, c *cli.Context, l *admin.Client, abandoned []private.StrandedReplica) error {
+func awaitServing(s *ui.Session, c *cli.Context, l *admin.Client, abandoned []kctlmsg.StrandedReplica) error {
 	var waiting []ops.TopicPartition
 	for _, r := range abandoned {
 		if r.Lost {
@@ -106,7 +106,7 @@ func awaitServing(s *ui.Session, c *cli.Context, l *admin.Client, abandoned []pr
 		}
 		text := fmt.Sprintf("%d of %d partitions are not available yet (%s)", len(waiting), all, exit.Text(why))
 		progress(text + "; run `kctl doctor` to see why")
-		if !tick.Sleep(ctx.Done(), 200*time.Millisecond) {
+		if !timeutil.Sleep(ctx.Done(), 200*time.Millisecond) {
 			return &exit.Error{
 				Text: text, Advice: "run `kctl doctor` to see why the partitions are unavailable",
 				Err: ctx.Err(),

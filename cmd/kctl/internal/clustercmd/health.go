@@ -135,7 +135,7 @@ func awaitHealth(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Cl
 // untilHealthy looks again until the cluster is healthy or ctx ends, and returns the last verdict.
 // It drops a look that the end of ctx has cut short, which would blame brokers for their silence.
 func untilHealthy(ctx context.Context, v *healthResult, probe func() *healthResult) *healthResult {
-	for !v.healthy && tick.Sleep(ctx.Done(), 100*time.Millisecond) {
+	for !v.healthy && timeutil.Sleep(ctx.Done(), 100*time.Millisecond) {
 		if next := probe(); next.healthy || ctx.Err() == nil {
 			v = next
 		}

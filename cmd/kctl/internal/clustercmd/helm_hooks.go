@@ -42,7 +42,7 @@ func waitWhileResolves(ctx context.Context, name string, lookup func(context.Con
 	var watcher sync.WaitGroup
 	watcher.Go(func() {
 		defer cancel()
-		for !gone && tick.Sleep(ctx.Done(), lookupInterval) {
+		for !gone && timeutil.Sleep(ctx.Done(), lookupInterval) {
 			_, err := lookup(ctx, name)
 			dnsErr, ok := errors.AsType[*net.DNSError](err)
 			gone = ok && dnsErr.IsNotFound

@@ -125,18 +125,18 @@ func decommission(s *ui.Session, c *cli.Context) (*brokerChange, error) {
 		return nil, err
 	}
 	defer closeIt()
-	ask := func(q private.DecommissionRequest) (private.DecommissionProgress, error) {
+	ask := func(q kctlmsg.DecommissionRequest) (kctlmsg.DecommissionProgress, error) {
 		q.Broker, q.Throttle, q.AllowStranded = id, throttle, true
 		ctx, cancel := context.WithTimeout(c.Context, l.Timeout)
 		defer cancel()
-		p, err := private.Decommission.Call(ctx, b, q)
+		p, err := kctlmsg.Decommission.Call(ctx, b, q)
 		return p, brokerops.ResponseError(err, p.Failure)
 	}
 	if c.Bool("status") || c.Bool("cancel") {
 		return showOrCancel(l, c, id, ask)
 	}
 	brokerops.WarnOfStraysAndLosses(ctx, l.Ops(), sn, id)
-	p, err := ask(private.DecommissionRequest{DryRun: true})
+	p, err := ask(kctlmsg.DecommissionRequest{DryRun: true})
 	switch {
 	case err != nil:
 		return nil, err
@@ -148,8 +148,8 @@ func decommission(s *ui.Session, c *cli.Context) (*brokerChange, error) {
 	}
 	printStranded(s, id, p.Stranded)
 	e := &brokerops.Decommission{Broker: id, DecommissionProgress: p, Send: ask, Retriable: isTimeout, MayBeRemoved: !sn.IsRegistered(id)}
-	e.Remove = func(ctx context.Context, since private.DecommissionProgress) error {
-		return removeBroker(ctx, l, private.RemoveRequest{Broker: id, Since: &since})
+	e.Remove = func(ctx context.Context, since kctlmsg.DecommissionProgress) error {
+		return removeBroker(ctx, l, kctlmsg.RemoveRequest{Broker: id, Since: &since})
 	}
 	if c.Bool("give-up") {
 		e.Abandon = p.Stranded
@@ -169,15 +169,15 @@ func showOrCancel(l *admin.Client, c *cli.Context, id int32, ask brokerops.Decom
 		if c.Bool("cancel") {
 			s.Warn("--cancel is ignored with --status; omit --status to cancel the decommission")
 		}
-		p, err := ask(private.DecommissionRequest{Status: true})
+		p, err := ask(kctlmsg.DecommissionRequest{Status: true})
 		if err != nil {
 			return nil, err
 		}
 		return &brokerChange{id, p.Left, ops.Unchanged}, printRemainingReplicas(s, id, p)
 	}
-	var p private.DecommissionProgress
+	var p kctlmsg.DecommissionProgress
 	status, err := l.Run(c, ops.ValidatedChange(func(_ context.Context, dry bool) (err error) {
-		p, err = ask(private.DecommissionRequest{Status: dry, Cancel: !dry})
+		p, err = ask(kctlmsg.DecommissionRequest{Status: dry, Cancel: !dry})
 		return err
 	}, l.WaitForMetadata))
 	if err != nil {
@@ -195,7 +195,7 @@ func showOrCancel(l *admin.Client, c *cli.Context, id int32, ask brokerops.Decom
 
 // evacuate runs a decommission with a progress bar, and says how it has ended.
 func evacuate(l *admin.Client, c *cli.Context, sn health.Cluster, e *brokerops.Decommission) (*brokerChange, error) {
-	s, id, planned := l.Session, e.Broker, *cmp.Or(e.Plan, &private.RebalancePlan{})
+	s, id, planned := l.Session, e.Broker, *cmp.Or(e.Plan, &kctlmsg.RebalancePlan{})
 	bar := admin.NewReassignmentProgress(s, planned.Bytes)
 	e.Report = func() {
 		bar.Show(e.Total-e.Left, e.Total, func() (int64, bool) { return e.BytesLeft(c.Context, l.Ops(), planned) })
@@ -239,13 +239,13 @@ func leftoverDataText(sn health.Cluster, e *brokerops.Decommission) (text string
 		text = fmt.Sprintf(", and %d abandoned", len(e.Abandon))
 	}
 	node, responded := sn.Nodes[e.Broker]
-	if responded && !slices.ContainsFunc(node.Dirs, func(d private.LogDir) bool { return d.StrayBytes > 0 }) {
+	if responded && !slices.ContainsFunc(node.Dirs, func(d kctlmsg.LogDir) bool { return d.StrayBytes > 0 }) {
 		return text + ". The broker's data can be deleted"
 	}
 	return text + ". The broker's disks may contain logs that exist on no other broker; check them before you delete them"
 }
 
-func printRemainingReplicas(s *ui.Session, id int32, p private.DecommissionProgress) error {
+func printRemainingReplicas(s *ui.Session, id int32, p kctlmsg.DecommissionProgress) error {
 	if p.Stuck > 0 {
 		s.Info("%s cannot be moved; use --dry-run to list the affected partitions", humanize.Count(p.Stuck, "replica"))
 	}
@@ -255,7 +255,7 @@ func printRemainingReplicas(s *ui.Session, id int32, p private.DecommissionProgr
 
 // removeBroker asks the controller to remove a broker. If that broker is the controller, it first
 // hands the leadership to another broker.
-func removeBroker(ctx context.Context, l *admin.Client, q private.RemoveRequest) error {
+func removeBroker(ctx context.Context, l *admin.Client, q kctlmsg.RemoveRequest) error {
 	sn, err := admin.TakeSnapshot(ctx, l)
 	if err == nil && sn.Controller == q.Broker {
 		sn, err = transferController(ctx, l, sn)
@@ -268,7 +268,7 @@ func removeBroker(ctx context.Context, l *admin.Client, q private.RemoveRequest)
 		return err
 	}
 	defer closeIt()
-	a, err := private.Remove.Call(ctx, b, q)
+	a, err := kctlmsg.Remove.Call(ctx, b, q)
 	if a.Cancelled {
 		return brokerops.CancelledError(q.Broker, false)
 	}
@@ -299,8 +299,8 @@ func clusterRemoveCommand(s *ui.Session) *cli.Command {
 func runRemove(ctx context.Context, l *admin.Client, c *cli.Context, b *kgo.Broker, id int32,
 ) (*brokerChange, error) {
 	s := l.Session
-	q := private.RemoveRequest{Broker: id, Force: c.Bool("force"), DryRun: true}
-	a, err := private.Remove.Call(ctx, b, q)
+	q := kctlmsg.RemoveRequest{Broker: id, Force: c.Bool("force"), DryRun: true}
+	a, err := kctlmsg.Remove.Call(ctx, b, q)
 	if err = brokerops.ResponseError(err, a.Failure); err != nil {
 		return nil, err
 	}
@@ -444,7 +444,7 @@ func forgetCluster(s *ui.Session, c *cli.Context, result *recoveryResult) error 
 		return exit.Usagef("--config requires --forget-cluster, and --forget-cluster cannot be combined with " +
 			"--forget-promise")
 	}
-	o := settings.Options{File: c.String("config"), Environ: os.Environ()}
+	o := configload.Options{File: c.String("config"), Environ: os.Environ()}
 	if c.IsSet("data") {
 		o.Flags = map[string]string{"karst.data": c.String("data")}
 	}

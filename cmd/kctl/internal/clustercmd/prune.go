@@ -22,7 +22,7 @@ import (
 
 // prunedLog is a stray log on a broker's disk, with the status to print for it.
 type prunedLog struct {
-	private.StrayLog
+	kctlmsg.StrayLog
 	status string
 }
 
@@ -93,7 +93,7 @@ func prune(s *ui.Session, c *cli.Context) ([]prunedLog, error) {
 		return nil, &exit.Error{Status: exit.Timeout, Text: fmt.Sprintf("broker %d did not respond",
 			id), Advice: "start the broker"}
 	}
-	all, err := requestPrune(ctx, b, id, private.PruneRequest{})
+	all, err := requestPrune(ctx, b, id, kctlmsg.PruneRequest{})
 	if err != nil {
 		return nil, err
 	}
@@ -108,7 +108,7 @@ func prune(s *ui.Session, c *cli.Context) ([]prunedLog, error) {
 	if len(q.Paths) == 0 {
 		return rows, nil
 	}
-	var deleted []private.StrayLog
+	var deleted []kctlmsg.StrayLog
 	status, err := l.Run(c, ops.Change{
 		Losses: ops.KnownLosses(losses...), ApprovalWord: fmt.Sprint(id),
 		Apply: func(ctx context.Context) (err error) {
@@ -119,7 +119,7 @@ func prune(s *ui.Session, c *cli.Context) ([]prunedLog, error) {
 	for i, r := range rows {
 		if r.status == ops.Planned && status != ops.Planned {
 			rows[i].status = "deleted"
-			if err != nil && !slices.ContainsFunc(deleted, func(d private.StrayLog) bool { return d.Path == r.Path }) {
+			if err != nil && !slices.ContainsFunc(deleted, func(d kctlmsg.StrayLog) bool { return d.Path == r.Path }) {
 				rows[i].status = "failed"
 			}
 		}
@@ -127,15 +127,15 @@ func prune(s *ui.Session, c *cli.Context) ([]prunedLog, error) {
 	return rows, err
 }
 
-func requestPrune(ctx context.Context, b *kgo.Broker, id int32, q private.PruneRequest) ([]private.StrayLog, error) {
-	a, err := private.Prune.Call(ctx, b, q)
+func requestPrune(ctx context.Context, b *kgo.Broker, id int32, q kctlmsg.PruneRequest) ([]kctlmsg.StrayLog, error) {
+	a, err := kctlmsg.Prune.Call(ctx, b, q)
 	return a.Strays, exit.Wrap(fmt.Sprint("broker ", id), brokerops.ResponseError(err, a.Failure))
 }
 
 // choosePruned selects the stray logs of the given topics or directories, or all if none is given.
 // It returns the rows to print, the request, and the losses that the user must confirm.
-func choosePruned(all []private.StrayLog, topics []string, kept bool,
-) (rows []prunedLog, q private.PruneRequest, losses []string) {
+func choosePruned(all []kctlmsg.StrayLog, topics []string, kept bool,
+) (rows []prunedLog, q kctlmsg.PruneRequest, losses []string) {
 	q.Kept = kept
 	for _, stray := range all {
 		switch {

@@ -21,14 +21,14 @@ import (
 )
 
 func clusterRaftCommand(s *ui.Session) *cli.Command {
-	cols := []output.Column[private.RaftServer]{
+	cols := []output.Column[kctlmsg.RaftServer]{
 		{
 			Key: "id", Head: "SERVER", Doc: "server ID, consisting of the broker ID and the directory ID",
-			Value: func(r private.RaftServer) any { return r.ID },
+			Value: func(r kctlmsg.RaftServer) any { return r.ID },
 		},
-		{Key: "broker", Right: true, Doc: "node ID", Value: func(r private.RaftServer) any { return r.Broker }},
-		{Key: "address", Doc: "address of the broker's cluster port", Value: func(r private.RaftServer) any { return r.Addr }},
-		{Key: "role", Doc: "role in the quorum: leader, voter or nonvoter", Value: func(r private.RaftServer) any {
+		{Key: "broker", Right: true, Doc: "node ID", Value: func(r kctlmsg.RaftServer) any { return r.Broker }},
+		{Key: "address", Doc: "address of the broker's cluster port", Value: func(r kctlmsg.RaftServer) any { return r.Addr }},
+		{Key: "role", Doc: "role in the quorum: leader, voter or nonvoter", Value: func(r kctlmsg.RaftServer) any {
 			switch {
 			case r.Leader:
 				return "leader"
@@ -40,16 +40,16 @@ func clusterRaftCommand(s *ui.Session) *cli.Command {
 		{
 			Key: "match_index", Head: "MATCH", Right: true, Doc: "metadata log index up to which the server is " +
 				"known to have applied all changes; -1 if unknown",
-			Value: func(r private.RaftServer) any { return r.Match },
+			Value: func(r kctlmsg.RaftServer) any { return r.Match },
 		},
 		{
 			Key: "lag", Right: true, Doc: "number of metadata log entries by which the server is behind; -1 if unknown",
-			Value: func(r private.RaftServer) any { return r.Lag },
+			Value: func(r kctlmsg.RaftServer) any { return r.Lag },
 		},
 		{
 			Key: "last_contact_ms", Head: "LAST CONTACT", Right: true, Doc: "time since the leader's last contact " +
 				"with the server; -1 if unknown",
-			Value: func(r private.RaftServer) any { return r.ContactMs }, Text: func(r private.RaftServer) string {
+			Value: func(r kctlmsg.RaftServer) any { return r.ContactMs }, Text: func(r kctlmsg.RaftServer) string {
 				if r.ContactMs < 0 {
 					return "-"
 				}
@@ -66,7 +66,7 @@ func clusterRaftCommand(s *ui.Session) *cli.Command {
 				Usage:       "list the members of the metadata quorum",
 				Description: cmdline.Describe("", "kctl cluster raft list", "kctl cluster raft list -o json"),
 				Flags:       cmdline.JoinFlags(output.Flags(), admin.Flags()),
-				Action: output.ListAction(s, cols, func(s *ui.Session, c *cli.Context) ([]private.RaftServer, error) {
+				Action: output.ListAction(s, cols, func(s *ui.Session, c *cli.Context) ([]kctlmsg.RaftServer, error) {
 					sn, err := snapshotOnce(s, c)
 					return sn.Servers, err
 				}),
@@ -138,7 +138,7 @@ func transferController(ctx context.Context, l *admin.Client, before health.Clus
 		return before, err
 	}
 	defer closeIt()
-	a, err := private.TransferRaft.Call(ctx, b, private.Empty{})
+	a, err := kctlmsg.TransferRaft.Call(ctx, b, kctlmsg.Empty{})
 	if err = brokerops.ResponseError(err, a.Failure); err != nil {
 		return before, err
 	}
@@ -147,7 +147,7 @@ func transferController(ctx context.Context, l *admin.Client, before health.Clus
 		if err != nil || sn.Controller >= 0 && sn.Term > before.Term {
 			return sn, err
 		}
-		if !tick.Sleep(ctx.Done(), 50*time.Millisecond) {
+		if !timeutil.Sleep(ctx.Done(), 50*time.Millisecond) {
 			return sn, noController()
 		}
 	}

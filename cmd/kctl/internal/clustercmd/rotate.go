@@ -171,7 +171,7 @@ func awaitBrokers(s *ui.Session, c *cli.Context, state sharedSecret, verify bool
 				return nil
 			}
 		}
-		if !tick.Sleep(ctx.Done(), 200*time.Millisecond) {
+		if !timeutil.Sleep(ctx.Done(), 200*time.Millisecond) {
 			if c.Context.Err() != nil {
 				return c.Context.Err()
 			}
@@ -189,7 +189,7 @@ func faultyCertificates(sn health.Cluster) (reasons []string) {
 	for _, m := range sn.Members() {
 		for _, c := range m.Node.Certificates {
 			switch {
-			case c.Listener != private.ClusterListener:
+			case c.Listener != kctlmsg.ClusterListener:
 			case c.Rejected:
 				why := cmp.Or(c.Rejection, "see the broker's log for the reason")
 				reasons = append(reasons, fmt.Sprintf("broker %d rejected its new certificate files: %s", m.ID, why))
@@ -202,12 +202,12 @@ func faultyCertificates(sn health.Cluster) (reasons []string) {
 }
 
 // brokersMissingKeys returns a reason for each broker that does not yet report the wanted keys.
-func brokersMissingKeys(sn health.Cluster, ca bool, want private.KeyRing) (reasons []string) {
+func brokersMissingKeys(sn health.Cluster, ca bool, want kctlmsg.KeyRing) (reasons []string) {
 	if len(sn.Brokers) == 0 {
 		return []string{"no broker is registered"}
 	}
 	for _, m := range sn.Members() {
-		var have private.KeyRing
+		var have kctlmsg.KeyRing
 		if keys := m.Node.Keys; keys != nil && ca {
 			have = keys.CA
 		} else if keys != nil {

@@ -99,7 +99,7 @@ func newSharedKey() []byte {
 
 // fileForBrokers returns the contents of the CA or gossip key file that brokers get, and the key
 // ring that a broker reports once it has read that file.
-func (s sharedSecret) fileForBrokers() (file []byte, ring private.KeyRing, err error) {
+func (s sharedSecret) fileForBrokers() (file []byte, ring kctlmsg.KeyRing, err error) {
 	for _, content := range [][]byte{s.current, s.next, s.old} {
 		if content != nil && s.isCA() {
 			pair, err := tls.X509KeyPair(content, content)

@@ -93,19 +93,19 @@ func TestBrokersOneRotationStepApartAcceptEachOther(t *testing.T) {
 }
 
 func TestRotationStepWaitsForEveryBroker(t *testing.T) {
-	ring := func(used string, others ...string) *private.ClusterKeys {
-		keys := &private.ClusterKeys{}
+	ring := func(used string, others ...string) *kctlmsg.ClusterKeys {
+		keys := &kctlmsg.ClusterKeys{}
 		for _, key := range append(others, used) {
 			keys.Gossip.Add([]byte(key), key == used)
 		}
 		return keys
 	}
-	sn := health.Cluster{Nodes: map[int32]private.Node{
+	sn := health.Cluster{Nodes: map[int32]kctlmsg.Node{
 		1: {Keys: ring("new", "old")}, 2: {Keys: ring("old", "new")}, 3: {Keys: ring("new")},
-		4: {Keys: &private.ClusterKeys{}}, 5: {},
+		4: {Keys: &kctlmsg.ClusterKeys{}}, 5: {},
 	}}
 	for id := range int32(6) {
-		sn.Brokers = append(sn.Brokers, private.Broker{ID: id + 1})
+		sn.Brokers = append(sn.Brokers, kctlmsg.Broker{ID: id + 1})
 	}
 	got := brokersMissingKeys(sn, false, ring("new", "old").Gossip)
 	want := []string{

@@ -65,7 +65,7 @@ func (u *setup) readSettings(file string) (map[string]string, error) {
 	found := map[string]string{}
 	for _, p := range lines {
 		value := strings.TrimSpace(p.Value)
-		option, ofFile := settings.OptionOfVariable(p.Name)
+		option, ofFile := configload.OptionOfVariable(p.Name)
 		switch foreign := thirdPartyVariables[p.Name]; {
 		case ofFile:
 			found[option] = anyValue

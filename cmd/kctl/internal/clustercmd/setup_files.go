@@ -72,7 +72,7 @@ func (u *setup) checkKey(name string) error {
 	}
 	text, err := u.s.ReadText(u.path(name))
 	if err == nil {
-		_, err = objects.ParseKeys(string(text))
+		_, err = objstore.ParseKeys(string(text))
 	}
 	return exit.Wrap(u.path(name), err)
 }

@@ -154,7 +154,7 @@ func (u *setup) changeHosts(args, remove []string) error {
 	return nil
 }
 
-var zonePattern = pattern.New(`^[\w/][\w./:-]*$`)
+var zonePattern = lazyregexp.New(`^[\w/][\w./:-]*$`)
 
 func (u *setup) addHost(arg string) (*host, error) {
 	list, zone, hasZone := strings.Cut(arg, "=")

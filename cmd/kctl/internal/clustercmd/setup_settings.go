@@ -172,7 +172,7 @@ func (u *setup) defaults(h *host, shared map[string]string) map[string]string {
 		d["karst.backup"] = "true"
 	}
 	// On Debian a machine's name means loopback, which a broker widens only if it joins others.
-	if len(join) == 1 && shared["listeners"] == "" && net.ParseIP(h.name()) == nil && !settings.IsLoopback(h.name()) {
+	if len(join) == 1 && shared["listeners"] == "" && net.ParseIP(h.name()) == nil && !configload.IsLoopback(h.name()) {
 		d["advertised.listeners"], d["listeners"], d["karst.http.addr"] = d["listeners"], "SASL_SSL://:9092", "https://:9644"
 		d["karst.cluster.advertise"] = net.JoinHostPort(h.name(), strconv.Itoa(config.DefaultClusterPort))
 	}
@@ -184,7 +184,7 @@ func (u *setup) defaults(h *host, shared map[string]string) map[string]string {
 func secretPlaceholders(shared map[string]string) (sets []string) {
 	for name, value := range shared {
 		o, _ := config.Lookup(config.ScopeBroker, name)
-		if o.Sensitive && shared[providers.Setting] != "" && strings.HasPrefix(value, "${") {
+		if o.Sensitive && shared[configprovider.Setting] != "" && strings.HasPrefix(value, "${") {
 			sets = append(sets, name+"=https://secret.of.a.config.provider.invalid")
 		}
 	}
@@ -194,7 +194,7 @@ func secretPlaceholders(shared map[string]string) (sets []string) {
 // validate checks the shared text and further settings as the host's first start will. It sets
 // b.addr, at which the first admin can log in, and b.uncovered.
 func (u *setup) validate(b *hostPlan, file, text string, sets []string) error {
-	loaded, err := settings.Load(settings.Options{
+	loaded, err := configload.Load(configload.Options{
 		File: file, Sets: sets, Strict: true, ValidateOnly: true, TargetHost: b.name(),
 		ReadFile: func(name string) ([]byte, error) {
 			if name == file {

@@ -120,30 +120,30 @@ var ValueHints = []struct {
 	Foreign             func() *regexp.Regexp
 	Problem, Suggestion string
 }{
-	{"consume", "output", pattern.New(`^:end$`), notAnOffset, "--exit"},
-	{"consume", "output", pattern.New(`^(e@|@?:|\d+:\d|@.*:(end|-.*)$)`), notAnOffset, "--start POS --end POS"},
-	{"consume", "output", pattern.New(`^((beginning|start|end|stored|oldest|newest)$|s?@|[-+]?\d)`), notAnOffset, "--start POS"},
-	{"consume", "format", pattern.New(`^json$`), "-f sets a format string, not an output format", "--output json"},
-	{"consume", "end", pattern.New(`^-[-A-Za-z]`), "flag -e requires a value", "--exit"},
-	{"consume", "start", pattern.New(`^(avro$|key=|value=)`), "-s sets the start position, not a deserializer", "--decode"},
-	{"produce", "output", pattern.New(`^[^=]*%`), "-o sets the output format of the summary, not a format string " +
+	{"consume", "output", lazyregexp.New(`^:end$`), notAnOffset, "--exit"},
+	{"consume", "output", lazyregexp.New(`^(e@|@?:|\d+:\d|@.*:(end|-.*)$)`), notAnOffset, "--start POS --end POS"},
+	{"consume", "output", lazyregexp.New(`^((beginning|start|end|stored|oldest|newest)$|s?@|[-+]?\d)`), notAnOffset, "--start POS"},
+	{"consume", "format", lazyregexp.New(`^json$`), "-f sets a format string, not an output format", "--output json"},
+	{"consume", "end", lazyregexp.New(`^-[-A-Za-z]`), "flag -e requires a value", "--exit"},
+	{"consume", "start", lazyregexp.New(`^(avro$|key=|value=)`), "-s sets the start position, not a deserializer", "--decode"},
+	{"produce", "output", lazyregexp.New(`^[^=]*%`), "-o sets the output format of the summary, not a format string " +
 		"for each record", "--print"},
-	{"topic trim", "output", pattern.New(`^@`), notAnOffset, "--before TIME"},
-	{"topic trim", "output", pattern.New(`^(\d|end$)`), notAnOffset, "--before-offset"},
+	{"topic trim", "output", lazyregexp.New(`^@`), notAnOffset, "--before TIME"},
+	{"topic trim", "output", lazyregexp.New(`^(\d|end$)`), notAnOffset, "--before-offset"},
 	{
-		"cluster health", "brokers", pattern.New(`[:.]|^[A-Za-z]`),
+		"cluster health", "brokers", lazyregexp.New(`[:.]|^[A-Za-z]`),
 		"--brokers is a count, not an address", "--bootstrap-server",
 	},
 
-	{"", "property", pattern.New(`^brokers=`), rpkOption, "--bootstrap-server HOST:PORT"},
-	{"", "property", pattern.New(`^user=`), rpkOption, "--property sasl.username=NAME"},
-	{"", "property", pattern.New(`^pass=`), rpkOption, "--property sasl.password=@FILE"},
-	{"", "property", pattern.New(`^tls\.enabled=`), rpkOption, "--property security.protocol=SSL"},
-	{"", "property", pattern.New(`^tls\.ca=`), rpkOption, "--property ssl.ca.location=FILE"},
-	{"", "property", pattern.New(`^tls\.cert=`), rpkOption, "--property ssl.certificate.location=FILE"},
-	{"", "property", pattern.New(`^tls\.key=`), rpkOption, "--property ssl.key.location=FILE"},
-	{"", "property", pattern.New(`^tls\.insecure_skip`), rpkOption, "--property enable.ssl.certificate.verification=false"},
-	{"", "property", pattern.New(`^registry\.hosts=`), rpkOption, "--registry URL"},
+	{"", "property", lazyregexp.New(`^brokers=`), rpkOption, "--bootstrap-server HOST:PORT"},
+	{"", "property", lazyregexp.New(`^user=`), rpkOption, "--property sasl.username=NAME"},
+	{"", "property", lazyregexp.New(`^pass=`), rpkOption, "--property sasl.password=@FILE"},
+	{"", "property", lazyregexp.New(`^tls\.enabled=`), rpkOption, "--property security.protocol=SSL"},
+	{"", "property", lazyregexp.New(`^tls\.ca=`), rpkOption, "--property ssl.ca.location=FILE"},
+	{"", "property", lazyregexp.New(`^tls\.cert=`), rpkOption, "--property ssl.certificate.location=FILE"},
+	{"", "property", lazyregexp.New(`^tls\.key=`), rpkOption, "--property ssl.key.location=FILE"},
+	{"", "property", lazyregexp.New(`^tls\.insecure_skip`), rpkOption, "--property enable.ssl.certificate.verification=false"},
+	{"", "property", lazyregexp.New(`^registry\.hosts=`), rpkOption, "--registry URL"},
 }
 
 const (

@@ -135,7 +135,7 @@ func writeTerms(w io.Writer, pairs [][]string, width int) {
 
 // shellUnit matches a part of an example that must stay on one line: a shell word with its quotes,
 // and the flag in front of it.
-var shellUnit = pattern.New(`(?:-[-\w.]+ [^-\s'"]|-[-\w.]+ '[^']*'|'[^']*'|"[^"]*"|\S)+`)
+var shellUnit = lazyregexp.New(`(?:-[-\w.]+ [^-\s'"]|-[-\w.]+ '[^']*'|'[^']*'|"[^"]*"|\S)+`)
 
 // wrapExample breaks a command line with backslashes, so that it can be pasted into a shell as printed.
 func wrapExample(example string, width int) string {

@@ -81,7 +81,7 @@ func (inv Invocation) overriddenFlags() (dropped []FlagValue) {
 
 // mayHoldSecret matches NAME=VALUE of a flag for a secret's file, where users also put the secret
 // itself, and of any URL or USER:PASSWORD@.
-var mayHoldSecret = pattern.New(`^[^=]*(password|secret|token|-key)|://|:.*@`)
+var mayHoldSecret = lazyregexp.New(`^[^=]*(password|secret|token|-key)|://|:.*@`)
 
 // Warnings returns a warning for each flag that probably does not do what was meant: a later value
 // replaces it, or it looks like a flag of the program that the command runs. They are no errors,

@@ -145,19 +145,19 @@ func explainOption(s *ui.Session, o config.Option) {
 }
 
 func configValidateCommand(s *ui.Session) *cli.Command {
-	cols := []output.Column[settings.Entry]{
-		{Key: "key", Doc: "the setting", Value: func(e settings.Entry) any { return e.Name }},
-		{Key: "source", Doc: "file and line", Value: func(e settings.Entry) any { return e.Source }},
+	cols := []output.Column[configload.Entry]{
+		{Key: "key", Doc: "the setting", Value: func(e configload.Entry) any { return e.Name }},
+		{Key: "source", Doc: "file and line", Value: func(e configload.Entry) any { return e.Source }},
 		{
 			Key: "verdict", Doc: "how Karst treats the setting: honoured (takes effect), not yet (takes effect in a " +
 				"later version), no effect (accepted but ignored), unknown, or rejected",
-			Value: func(e settings.Entry) any { return e.Class.String() },
+			Value: func(e configload.Entry) any { return e.Class.String() },
 		},
 		{
 			Key: "value", Wide: true, Doc: "the configured value; secrets are hidden",
-			Value: func(e settings.Entry) any { return e.Value },
+			Value: func(e configload.Entry) any { return e.Value },
 		},
-		{Key: "reason", Doc: "why the setting has no effect or is invalid", Value: func(e settings.Entry) any {
+		{Key: "reason", Doc: "why the setting has no effect or is invalid", Value: func(e configload.Entry) any {
 			if e.Suggest != "" {
 				return strings.TrimPrefix(e.Reason+"; did you mean "+e.Suggest+"?", "; ")
 			}
@@ -180,11 +180,11 @@ func configValidateCommand(s *ui.Session) *cli.Command {
 	})
 }
 
-func configValidate(s *ui.Session, c *cli.Context) ([]settings.Entry, error) {
+func configValidate(s *ui.Session, c *cli.Context) ([]configload.Entry, error) {
 	if err := cmdline.CheckArgCount(c, 1, 1, "file"); err != nil {
 		return nil, err
 	}
-	loaded, err := settings.Load(settings.Options{
+	loaded, err := configload.Load(configload.Options{
 		File: c.Args().First(), Strict: c.Bool("strict"), ValidateOnly: true,
 		ReadFile: func(name string) ([]byte, error) {
 			if name == "-" {
@@ -200,6 +200,6 @@ func configValidate(s *ui.Session, c *cli.Context) ([]settings.Entry, error) {
 	if loaded == nil {
 		return nil, err
 	}
-	launch.PrintWarnings(s, slices.DeleteFunc(loaded.Warnings, func(w settings.Warning) bool { return w.InEntries }))
+	launch.PrintWarnings(s, slices.DeleteFunc(loaded.Warnings, func(w configload.Warning) bool { return w.InEntries }))
 	return loaded.Entries, err
 }

@@ -150,7 +150,7 @@ type localEnv struct {
 	l          *admin.Client
 	dir        string // a data directory on this machine; "": none was named
 	brokers    []health.Listener
-	nodes      map[int32]private.Node // of the brokers that have answered
+	nodes      map[int32]kctlmsg.Node // of the brokers that have answered
 	controller kmsg.Requestor
 	outage     bool // no controller answers, and a finding says so
 	lookup     func(ctx context.Context, network, host string) ([]netip.Addr, error)
@@ -445,7 +445,7 @@ func gatherSnapshot(ctx context.Context, l *admin.Client, checks []health.Check)
 	if err != nil {
 		return nil, err
 	}
-	if snapshotErr != nil && !fault.IsUnsupported(snapshotErr) { // Apache Kafka has nothing of the kind to check
+	if snapshotErr != nil && !operr.IsUnsupported(snapshotErr) { // Apache Kafka has nothing of the kind to check
 		s.Gaps = append(s.Gaps, ops.GapOf("the brokers, their logs and the quorum", snapshotErr))
 	}
 	s.Gaps = append(s.Gaps, s.SelectionGaps(checks)...)

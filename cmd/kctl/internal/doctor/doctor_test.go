@@ -82,7 +82,7 @@ func TestLoopbackHostNameIsCriticalOnlyIfBrokerBindsLoopback(t *testing.T) {
 		"[::]:9092": nil, "192.0.2.1:9092": nil, "127.0.1.1:9092": {"critical broker 1"}, "": {"info broker 1"},
 	} {
 		found := checkLoopback(&localEnv{
-			ctx: t.Context(), lookup: debianLookup, nodes: map[int32]private.Node{1: {Bound: bound}},
+			ctx: t.Context(), lookup: debianLookup, nodes: map[int32]kctlmsg.Node{1: {Bound: bound}},
 			brokers: []health.Listener{{Broker: 1, Host: "k1", Port: 9092}, {Broker: 2, Host: "k2", Port: 9092}},
 		})
 		wantFindings(t, "bound to "+bound, found, want...)

@@ -27,7 +27,7 @@ func checkReachable(x *localEnv) (out []health.Finding) {
 			continue
 		}
 		out = append(out, health.Finding{
-			Severity: health.Critical, Subject: health.BrokerSubject(b.Broker), Evidence: fault.Text(err),
+			Severity: health.Critical, Subject: health.BrokerSubject(b.Broker), Evidence: operr.Text(err),
 			Fix: "if the broker is running, set its advertised.listeners to an address that clients can reach, and " +
 				"open the port in the firewall",
 		})

@@ -45,7 +45,7 @@ func Command(s *ui.Session) *cli.Command {
 
 // row is an event, or a gap.
 type row struct {
-	private.Event
+	kctlmsg.Event
 	effect bool // of the row above
 }
 
@@ -90,7 +90,7 @@ func list(s *ui.Session, c *cli.Context) ([]row, error) {
 	return rows, nil
 }
 
-func groupedRows(events []private.Event) (rows []row) {
+func groupedRows(events []kctlmsg.Event) (rows []row) {
 	for _, in := range slices.Backward(health.MergeEvents(events)) {
 		rows = append(rows, row{Event: in.Event})
 		for _, e := range slices.Backward(in.Effects) {
@@ -116,10 +116,10 @@ func parseTimeRange(c *cli.Context, now time.Time) (since, until time.Time, err 
 
 func parseTimeFlag(c *cli.Context, flag string, now time.Time) (time.Time, error) {
 	text := strings.TrimPrefix(strings.TrimSpace(c.String(flag)), "@")
-	if age, err := timetext.Duration(text); err == nil && strings.Trim(text, "+0123456789") != "" {
+	if age, err := timeparse.Duration(text); err == nil && strings.Trim(text, "+0123456789") != "" {
 		return now.Add(-age.Abs()), nil
 	}
-	t, err := timetext.Time(text, now)
+	t, err := timeparse.Time(text, now)
 	switch {
 	case err != nil:
 		return t, exit.Usagef("--%s: %s", flag, err)
@@ -142,7 +142,7 @@ func (r row) line() string {
 }
 
 func (r row) label() string {
-	if r.Kind == private.EventFindingBegan {
+	if r.Kind == kctlmsg.EventFindingBegan {
 		return r.Severity
 	}
 	return string(r.Kind)

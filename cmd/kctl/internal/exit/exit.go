@@ -43,14 +43,14 @@ type Error struct {
 }
 
 func (f *Error) Error() string {
-	return (&fault.Error{Text: f.Text, Err: f.Err}).Error()
+	return (&operr.Error{Text: f.Text, Err: f.Err}).Error()
 }
 
 func (f *Error) Unwrap() error { return f.Err }
 
-// Is makes an error with the exit status for a refused login match fault.ErrDenied, which package
+// Is makes an error with the exit status for a refused login match operr.ErrDenied, which package
 // ops tests for.
-func (f *Error) Is(target error) bool { return f.Status == Denied && target == fault.ErrDenied }
+func (f *Error) Is(target error) bool { return f.Status == Denied && target == operr.ErrDenied }
 
 // Usagef is an error in the command line.
 func Usagef(format string, args ...any) error {
@@ -83,17 +83,17 @@ func ownStatus(err error) (status int, advice string) {
 	switch f := err.(type) {
 	case *Error:
 		return f.Status, f.Advice
-	case *fault.Error:
+	case *operr.Error:
 		return kindStatuses[f.Kind], f.Advice
-	case *fault.MultiError:
+	case *operr.MultiError:
 		return Classify(f.First())
 	}
 	return 0, ""
 }
 
-var kindStatuses = map[fault.Kind]int{
-	fault.Invalid: Usage, fault.NotFound: NotFound, fault.Conflict: Conflict, fault.Timeout: Timeout,
-	fault.Precondition: Precondition,
+var kindStatuses = map[operr.Kind]int{
+	operr.Invalid: Usage, operr.NotFound: NotFound, operr.Conflict: Conflict, operr.Timeout: Timeout,
+	operr.Precondition: Precondition,
 }
 
 // unwrapFirst is like errors.Unwrap, but also returns the first of joined errors.
@@ -118,11 +118,11 @@ func ClassifyCause(err error) (status int, advice string) {
 			c.status = Failed
 		}
 		return c.status, c.Advice
-	case errors.Is(err, fault.ErrDenied):
+	case errors.Is(err, operr.ErrDenied):
 		return Denied, ""
-	case fault.IsTooLong(err):
+	case operr.IsTooLong(err):
 		return Usage, ""
-	case fault.IsNoController(err):
+	case operr.IsNoController(err):
 		return Timeout, NoControllerAdvice
 	case errors.Is(err, context.Canceled):
 		return Interrupted, ""

@@ -12,17 +12,17 @@ import (
 )
 
 func TestOperationErrorsMapToExitStatuses(t *testing.T) {
-	missing := &fault.Error{Kind: fault.NotFound, Text: "gone", Advice: "look"}
+	missing := &operr.Error{Kind: operr.NotFound, Text: "gone", Advice: "look"}
 	for _, c := range []struct {
 		err    error
 		status int
 		advice string
 	}{
-		{fault.Invalidf("no"), Usage, "--help"},
+		{operr.Invalidf("no"), Usage, "--help"},
 		{Wrap("topic t", missing), NotFound, "look"},
-		{&fault.Error{Kind: fault.Conflict}, Conflict, ""},
-		{&fault.Error{Kind: fault.Timeout}, Timeout, ""},
-		{&fault.Error{Kind: fault.Precondition, Err: kerr.UnknownMemberID}, Precondition, ""},
+		{&operr.Error{Kind: operr.Conflict}, Conflict, ""},
+		{&operr.Error{Kind: operr.Timeout}, Timeout, ""},
+		{&operr.Error{Kind: operr.Precondition, Err: kerr.UnknownMemberID}, Precondition, ""},
 		{Wrap("all", Join(nil, missing, kerr.TopicAlreadyExists)), NotFound, "look"},
 		{Join(kerr.TopicAlreadyExists, missing), Conflict, "--if-not-exists"},
 		{&net.OpError{Op: "listen", Err: syscall.EADDRNOTAVAIL}, Timeout, "configuration of another host"},
@@ -40,7 +40,7 @@ func TestOpsAndCommandsClassifyDenialsAlike(t *testing.T) {
 		errs = append(errs, k)
 	}
 	for _, err := range errs {
-		if IsDenied(err) != fault.IsDenied(err) {
+		if IsDenied(err) != operr.IsDenied(err) {
 			t.Errorf("%v: denied here: %v", err, IsDenied(err))
 		}
 	}

@@ -1,4 +1,4 @@
-package filecmd
+package storagecmd
 
 import (
 	"cmp"

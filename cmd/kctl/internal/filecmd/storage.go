@@ -1,5 +1,5 @@
-// Package filecmd implements `kctl log` and `kctl storage`, which work on a broker's files.
-package filecmd
+// Package storagecmd implements `kctl log` and `kctl storage`, which work on a broker's files.
+package storagecmd
 
 import (
 	"errors"
@@ -205,7 +205,7 @@ func givenDirs(c *cli.Context) []string {
 	return []string{"karst-data"}
 }
 
-var partitionDirName = pattern.New(`^.+-[0-9]+$`)
+var partitionDirName = lazyregexp.New(`^.+-[0-9]+$`)
 
 // partitionDirs finds the partition directories under root, which is a data directory, a log
 // directory or a partition directory. It includes partitions that a log directory lists although

@@ -1,4 +1,4 @@
-package filecmd
+package storagecmd
 
 import (
 	"errors"
@@ -102,7 +102,7 @@ func storageImport(s *ui.Session, c *cli.Context) ([]inspect.ImportedTopic, erro
 	if c.Bool("accept-loss") {
 		flags["karst.import.accept.loss"] = "true"
 	}
-	loaded, err := launch.LoadBroker(s, settings.Options{
+	loaded, err := launch.LoadBroker(s, configload.Options{
 		Flags: flags, Sets: c.StringSlice("set"), File: c.String("config"),
 	})
 	if err != nil {
@@ -153,14 +153,14 @@ func checkEmptyDir(to string) error {
 	return nil
 }
 
-func copyLogs(c *cli.Context, plan *migrate.Plan, from []string, to string) error {
+func copyLogs(c *cli.Context, plan *kafkaimport.Plan, from []string, to string) error {
 	if err := checkEmptyDir(to); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(to, 0o750); err != nil {
 		return err
 	}
-	done, err := migrate.BeginCopy(vfs.OS(), to)
+	done, err := kafkaimport.BeginCopy(vfs.OS(), to)
 	if err != nil {
 		return err
 	}
@@ -174,7 +174,7 @@ func copyLogs(c *cli.Context, plan *migrate.Plan, from []string, to string) erro
 
 // importDir copies the partition directories and the log start and cleaner checkpoints. It skips Kafka's clean shutdown marker, which
 // may not hold for all source directories.
-func importDir(c *cli.Context, plan *migrate.Plan, from, to string) error {
+func importDir(c *cli.Context, plan *kafkaimport.Plan, from, to string) error {
 	entries, err := os.ReadDir(from)
 	if err != nil {
 		return err

@@ -348,7 +348,7 @@ func groupWatch(s *ui.Session, c *cli.Context) error {
 			return nil
 		}
 		before, at = g, now
-		if !tick.Sleep(c.Context.Done(), every) {
+		if !timeutil.Sleep(c.Context.Done(), every) {
 			return c.Context.Err()
 		}
 	}
@@ -460,7 +460,7 @@ func pollGroup(ctx context.Context, measure func() ([]groupops.ConsumerGroup, er
 		default:
 			return nil, "", err
 		}
-		if unmet == "" || !tick.Sleep(ctx.Done(), 200*time.Millisecond) {
+		if unmet == "" || !timeutil.Sleep(ctx.Done(), 200*time.Millisecond) {
 			return last, unmet, nil
 		}
 	}
@@ -512,19 +512,19 @@ func printHistory(s *ui.Session, p *output.Printer, g *groupops.ConsumerGroup) e
 		return nil
 	}
 	now := s.Now()
-	return output.PrintRows(p, []output.Column[private.Rebalance]{
+	return output.PrintRows(p, []output.Column[kctlmsg.Rebalance]{
 		{
-			Key: "when", Value: func(r private.Rebalance) any { return units.FormatTimestamp(r.StartedMs) },
-			Text: func(r private.Rebalance) string { return units.FormatAgo(time.UnixMilli(r.StartedMs), now) },
+			Key: "when", Value: func(r kctlmsg.Rebalance) any { return units.FormatTimestamp(r.StartedMs) },
+			Text: func(r kctlmsg.Rebalance) string { return units.FormatAgo(time.UnixMilli(r.StartedMs), now) },
 		},
-		{Key: "generation", Right: true, Value: func(r private.Rebalance) any { return r.Generation }},
-		{Key: "members", Right: true, Value: func(r private.Rebalance) any { return r.Members }},
-		{Key: "removed", Right: true, Value: func(r private.Rebalance) any { return r.Removed }},
-		{Key: "took", Right: true, Value: func(r private.Rebalance) any { return r.TookMs }, Text: func(r private.Rebalance) string {
+		{Key: "generation", Right: true, Value: func(r kctlmsg.Rebalance) any { return r.Generation }},
+		{Key: "members", Right: true, Value: func(r kctlmsg.Rebalance) any { return r.Members }},
+		{Key: "removed", Right: true, Value: func(r kctlmsg.Rebalance) any { return r.Removed }},
+		{Key: "took", Right: true, Value: func(r kctlmsg.Rebalance) any { return r.TookMs }, Text: func(r kctlmsg.Rebalance) string {
 			return units.ShortDuration(time.Duration(r.TookMs) * time.Millisecond)
 		}},
-		{Key: "cause", Value: func(r private.Rebalance) any { return r.Cause }},
-		{Key: "member", Value: func(r private.Rebalance) any { return r.Member }},
-		{Key: "reason", Value: func(r private.Rebalance) any { return r.Reason }},
+		{Key: "cause", Value: func(r kctlmsg.Rebalance) any { return r.Cause }},
+		{Key: "member", Value: func(r kctlmsg.Rebalance) any { return r.Member }},
+		{Key: "reason", Value: func(r kctlmsg.Rebalance) any { return r.Reason }},
 	}, g.Rebalances)
 }

@@ -65,8 +65,8 @@ func workCommand(s *ui.Session) *cli.Command {
 // worker is a member of a share group that runs a program for each record.
 type worker struct {
 	l       *admin.Client
-	member  *jobs.Member
-	runner  *leash.Runner
+	member  *shareworker.Member
+	runner  *subprocess.Runner
 	group   string
 	topics  []string
 	program []string
@@ -103,11 +103,11 @@ func work(s *ui.Session, c *cli.Context) error {
 	if notice := groupops.NewGroupNotice(ctx, l.Ops(), w.group, w.topics); notice != "" {
 		s.Warn("%s", notice)
 	}
-	if w.runner, err = leash.New(); err != nil {
+	if w.runner, err = subprocess.New(); err != nil {
 		return err
 	}
 	defer w.runner.Close()
-	if w.member, err = jobs.Join(c.Context, l.Ops(), w.group, w.topics); err != nil {
+	if w.member, err = shareworker.Join(c.Context, l.Ops(), w.group, w.topics); err != nil {
 		return err
 	}
 	defer w.member.Leave(context.WithoutCancel(c.Context))
@@ -148,7 +148,7 @@ func (w *worker) warnIfBlocked(ctx context.Context) {
 
 // handle runs the program, acknowledges the job by how that ended, and says what became of it. ctx
 // ends with a signal.
-func (w *worker) handle(ctx context.Context, job *jobs.Job) error {
+func (w *worker) handle(ctx context.Context, job *shareworker.Job) error {
 	s := w.l.Session
 	program, err := w.runner.Start(w.command(job), job.Value, job.LockedUntil)
 	if err != nil {
@@ -189,7 +189,7 @@ func (w *worker) handle(ctx context.Context, job *jobs.Job) error {
 	return nil
 }
 
-func (w *worker) command(job *jobs.Job) *exec.Cmd {
+func (w *worker) command(job *shareworker.Job) *exec.Cmd {
 	cmd := exec.Command(w.program[0], w.program[1:]...)
 	cmd.Stdout, cmd.Stderr = w.l.Session.Out, w.l.Session.Stderr
 	cmd.WaitDelay = time.Second // a process that it leaves behind may hold the pipes
@@ -200,14 +200,14 @@ func (w *worker) command(job *jobs.Job) *exec.Cmd {
 
 // renewLock renews the lock until the program ends, or returns why the lock is lost. It passes Ctrl-C
 // on, since the terminal does not reach the program.
-func (w *worker) renewLock(ctx context.Context, job *jobs.Job, program *leash.Program) error {
+func (w *worker) renewLock(ctx context.Context, job *shareworker.Job, program *subprocess.Program) error {
 	stop := context.AfterFunc(ctx, func() {
 		if interrupted(ctx) {
 			program.Signal(syscall.SIGINT)
 		}
 	})
 	defer stop()
-	for tick.Sleep(program.Done(), renewInterval) {
+	for timeutil.Sleep(program.Done(), renewInterval) {
 		if err := w.member.Renew(context.WithoutCancel(ctx), job); err != nil {
 			return err
 		}
@@ -225,7 +225,7 @@ func interrupted(ctx context.Context) bool {
 // process after the other, so the guard's signal can still be on its way. Until the worker has had
 // its own, the wait takes a twentieth of its time at most, unless jobs are very short.
 func (w *worker) signalled(ctx context.Context) bool {
-	tick.Sleep(ctx.Done(), min(max(time.Since(w.lastEnd)/20, time.Millisecond), maxSignalLag))
+	timeutil.Sleep(ctx.Done(), min(max(time.Since(w.lastEnd)/20, time.Millisecond), maxSignalLag))
 	if ctx.Err() != nil {
 		time.Sleep(maxSignalLag)
 	}
@@ -247,7 +247,7 @@ func ackStatusFor(end *os.ProcessState, signalled bool) (kgo.AckStatus, string) 
 }
 
 // redeliveryNote continues the line about a released job that will not, or may not, come again.
-func (w *worker) redeliveryNote(ctx context.Context, job *jobs.Job) string {
+func (w *worker) redeliveryNote(ctx context.Context, job *shareworker.Job) string {
 	if job.Delivery == 1 { // no limit is that low
 		return ""
 	}

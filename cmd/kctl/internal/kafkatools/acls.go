@@ -299,7 +299,7 @@ func entryText(b acl.Binding) string {
 		b.Principal, b.Host, javaEnum(b.Operation), javaEnum(b.Permission)))
 }
 
-var wordBoundary = pattern.New(`([a-z])([A-Z])`)
+var wordBoundary = lazyregexp.New(`([a-z])([A-Z])`)
 
 // javaEnum writes a name in capitals with underscores.
 func javaEnum(v fmt.Stringer) string {

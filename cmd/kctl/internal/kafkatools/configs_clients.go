@@ -89,7 +89,7 @@ func alterQuotas(ctx context.Context, l *admin.Client, e ops.QuotaEntity, set ma
 	return l.WaitForQuota(ctx, q)
 }
 
-var credentialPattern = pattern.New(`^(?:iterations=(-1|\d{1,9}),)?password=(.+)$`)
+var credentialPattern = lazyregexp.New(`^(?:iterations=(-1|\d{1,9}),)?password=(.+)$`)
 
 func alterCredentials(ctx context.Context, l *admin.Client, user string, set map[string]string, unset []string) error {
 	want, passwords := ops.Credentials{}, map[scram.Mechanism]string{}

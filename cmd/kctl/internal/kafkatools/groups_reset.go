@@ -203,7 +203,7 @@ func (a *toolCall) resetTarget() (string, error) {
 		}
 		return ops.TimePosition(a.s.Now().Add(-d)), nil // @-N would count from now
 	}
-	t, err := timetext.Date(v)
+	t, err := timeparse.Date(v)
 	if err != nil {
 		return "", exit.Usagef("--to-datetime %s: expected YYYY-MM-DDTHH:mm:SS.sss, in UTC or with an offset such as +01:00", v)
 	}

@@ -39,7 +39,7 @@ func startDirMoves(ctx context.Context, a *toolCall, l *admin.Client, to map[par
 		if len(to) == 0 {
 			return nil
 		}
-		if !tick.Sleep(ctx.Done(), 100*time.Millisecond) {
+		if !timeutil.Sleep(ctx.Done(), 100*time.Millisecond) {
 			return toolError("Timed out before log directory move%s could be started for: %s", pluralSuffix(len(to)),
 				joinReplicas(to))
 		}

@@ -60,8 +60,8 @@ func runMirrors(a *toolCall) error {
 		"create":   createMirror,
 		"start":    startMirrorTopics,
 		"stop":     stopMirrorTopics,
-		"pause":    changeMirrorTopics(private.MirrorPause, "Paused"),
-		"resume":   changeMirrorTopics(private.MirrorResume, "Resumed"),
+		"pause":    changeMirrorTopics(kctlmsg.MirrorPause, "Paused"),
+		"resume":   changeMirrorTopics(kctlmsg.MirrorResume, "Resumed"),
 		"recover":  recoverMirrorTopics,
 		"delete":   deleteMirror,
 		"list":     listMirrors,
@@ -75,9 +75,9 @@ func runMirrors(a *toolCall) error {
 	})
 }
 
-func (a *toolCall) mirrorRequest(action private.MirrorAction) private.ChangeMirrorRequest {
+func (a *toolCall) mirrorRequest(action kctlmsg.MirrorAction) kctlmsg.ChangeMirrorRequest {
 	patterns := mirror.SplitPatterns(strings.Join(a.values["topics"], ","))
-	return private.ChangeMirrorRequest{Name: a.value("mirror"), Action: action, Topics: patterns}
+	return kctlmsg.ChangeMirrorRequest{Name: a.value("mirror"), Action: action, Topics: patterns}
 }
 
 func createMirror(ctx context.Context, a *toolCall, m mirrorops.Client) error {
@@ -100,7 +100,7 @@ func createMirror(ctx context.Context, a *toolCall, m mirrorops.Client) error {
 	if err != nil {
 		return err
 	}
-	plan, err := m.Create(ctx, private.CreateMirrorRequest{Name: name, Settings: settings})
+	plan, err := m.Create(ctx, kctlmsg.CreateMirrorRequest{Name: name, Settings: settings})
 	if err != nil {
 		return err
 	}
@@ -112,7 +112,7 @@ func createMirror(ctx context.Context, a *toolCall, m mirrorops.Client) error {
 }
 
 func startMirrorTopics(ctx context.Context, a *toolCall, m mirrorops.Client) error {
-	q := a.mirrorRequest(private.MirrorAlter)
+	q := a.mirrorRequest(kctlmsg.MirrorAlter)
 	before, err := m.Status(ctx, q.Name, false)
 	if err != nil {
 		return err
@@ -144,7 +144,7 @@ func startMirrorTopics(ctx context.Context, a *toolCall, m mirrorops.Client) err
 }
 
 func stopMirrorTopics(ctx context.Context, a *toolCall, m mirrorops.Client) error {
-	ended, err := m.EndMirroring(ctx, a.mirrorRequest(private.MirrorFailover), func(private.Mirror) {})
+	ended, err := m.EndMirroring(ctx, a.mirrorRequest(kctlmsg.MirrorFailover), func(kctlmsg.Mirror) {})
 	for _, l := range ended.Losses {
 		if l.LagRecords < 0 {
 			a.s.Warn("%s-%d: the lag is unknown, so records may be missing", l.Topic, l.Partition)
@@ -161,7 +161,7 @@ func stopMirrorTopics(ctx context.Context, a *toolCall, m mirrorops.Client) erro
 	return err
 }
 
-func changeMirrorTopics(action private.MirrorAction, did string,
+func changeMirrorTopics(action kctlmsg.MirrorAction, did string,
 ) func(context.Context, *toolCall, mirrorops.Client) error {
 	return func(ctx context.Context, a *toolCall, m mirrorops.Client) error {
 		changed, err := m.Change(ctx, a.mirrorRequest(action))
@@ -177,7 +177,7 @@ func changeMirrorTopics(action private.MirrorAction, did string,
 // recoverMirrorTopics recovers mirrored topics only if that removes no record, because this
 // tool cannot ask for confirmation.
 func recoverMirrorTopics(ctx context.Context, a *toolCall, m mirrorops.Client) error {
-	q := a.mirrorRequest(private.MirrorRecover)
+	q := a.mirrorRequest(kctlmsg.MirrorRecover)
 	q.DryRun = true
 	planned, err := m.Change(ctx, q)
 	if err != nil {
@@ -190,11 +190,11 @@ func recoverMirrorTopics(ctx context.Context, a *toolCall, m mirrorops.Client) e
 				l.Topic, l.Partition, l.From, l.To, humanize.ShellQuote(q.Name))
 		}
 	}
-	return changeMirrorTopics(private.MirrorRecover, "Recovered")(ctx, a, m)
+	return changeMirrorTopics(kctlmsg.MirrorRecover, "Recovered")(ctx, a, m)
 }
 
 func deleteMirror(ctx context.Context, a *toolCall, m mirrorops.Client) error {
-	changed, err := m.Change(ctx, a.mirrorRequest(private.MirrorDelete))
+	changed, err := m.Change(ctx, a.mirrorRequest(kctlmsg.MirrorDelete))
 	if err != nil {
 		return err
 	}
@@ -206,14 +206,14 @@ func deleteMirror(ctx context.Context, a *toolCall, m mirrorops.Client) error {
 }
 
 func listMirrors(ctx context.Context, a *toolCall, m mirrorops.Client) error {
-	all, err := m.Describe(ctx, private.MirrorsRequest{})
+	all, err := m.Describe(ctx, kctlmsg.MirrorsRequest{})
 	if err != nil {
 		return err
 	}
 	rows := [][]any{{"MIRROR", "SOURCE-CLUSTER-ID", "SOURCE-BOOTSTRAP", "TOPICS"}}
 	for _, one := range all.Mirrors {
 		rows = append(rows,
-			[]any{one.Name, ui.Printable(one.SourceID), ui.Printable(one.Settings[dial.Bootstrap]), len(one.Topics)})
+			[]any{one.Name, ui.Printable(one.SourceID), ui.Printable(one.Settings[clientauth.Bootstrap]), len(one.Topics)})
 	}
 	a.printPadded(rows, " ")
 	return nil
@@ -232,7 +232,7 @@ type mirroredPartition struct {
 }
 
 func describeMirrors(ctx context.Context, a *toolCall, m mirrorops.Client) error {
-	all, err := m.Describe(ctx, private.MirrorsRequest{Name: a.value("mirror"), Partitions: true})
+	all, err := m.Describe(ctx, kctlmsg.MirrorsRequest{Name: a.value("mirror"), Partitions: true})
 	if err != nil {
 		return err
 	}
@@ -240,7 +240,7 @@ func describeMirrors(ctx context.Context, a *toolCall, m mirrorops.Client) error
 	for _, one := range all.Mirrors {
 		for _, t := range one.Topics {
 			for _, p := range t.Partitions {
-				if !a.has("failed") || p.State == private.StateFailed {
+				if !a.has("failed") || p.State == kctlmsg.StateFailed {
 					found = append(found, mirroredPartition{
 						one.Name, t.Name, p.Partition, p.SourceEnd, p.HighWatermark, p.LagRecords, p.State, p.Error,
 					})

@@ -117,7 +117,7 @@ func listOffsetsAt(ctx context.Context, a *toolCall, l *admin.Client, names []st
 		if err != nil || ms < 0 {
 			return nil, exit.Usagef("Malformed time argument %s, please use -1 or latest / -2 or earliest / -3 or max-timestamp, or a timestamp", at)
 		}
-		if err := timetext.CheckNotDate(at); err != nil {
+		if err := timeparse.CheckNotDate(at); err != nil {
 			return nil, exit.Usagef("--time %s", err)
 		}
 		return exactOffsets(ctx, l, ms, names)

@@ -149,24 +149,24 @@ func generateReassignment(ctx context.Context, a *toolCall, l *admin.Client, lis
 		return err
 	}
 	for _, id := range ids {
-		if !slices.ContainsFunc(brokers, func(p planner.Broker) bool { return p.ID == id }) {
+		if !slices.ContainsFunc(brokers, func(p placement.Broker) bool { return p.ID == id }) {
 			return toolError("Unknown broker id %d", id)
 		}
 	}
-	brokers = slices.DeleteFunc(brokers, func(p planner.Broker) bool { return !slices.Contains(ids, p.ID) })
+	brokers = slices.DeleteFunc(brokers, func(p placement.Broker) bool { return !slices.Contains(ids, p.ID) })
 	if a.has("disable-rack-aware") {
 		for i := range brokers {
 			brokers[i].Rack = ""
 		}
 	}
 	current := describeReplicas(rows, partitionops.ReplicaDirs(ctx, l.Ops()))
-	anew := planner.Request{Brokers: brokers, Goal: planner.GoalSpreadTopics} // as Kafka's tool, it ignores where they are
+	anew := placement.Request{Brokers: brokers, Goal: placement.GoalSpreadTopics} // as Kafka's tool, it ignores where they are
 	for _, r := range rows {
 		anew.Partitions = append(anew.Partitions,
-			planner.Partition{Topic: r.Topic, Index: r.Partition, ReplicationFactor: len(r.Target())})
+			placement.Partition{Topic: r.Topic, Index: r.Partition, ReplicationFactor: len(r.Target())})
 	}
-	plan, err := planner.NewPlan(anew)
-	if e, ok := errors.AsType[*planner.TooFewBrokersError](err); ok {
+	plan, err := placement.NewPlan(anew)
+	if e, ok := errors.AsType[*placement.TooFewBrokersError](err); ok {
 		return fmt.Errorf("InvalidReplicationFactorException: Replication factor: %d larger than available brokers: %d",
 			e.Replicas, len(brokers))
 	}

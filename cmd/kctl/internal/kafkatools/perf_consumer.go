@@ -108,10 +108,10 @@ func (p *consumerPerf) clientOptions(q recordio.Subscription) []kgo.Opt {
 		kgo.ConsumerGroup(cmp.Or(p.value("group"), fmt.Sprint("perf-consumer-", rand.Int32()))),
 		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) { p.joined.CompareAndSwap(nil, new(time.Now())) }),
 	}
-	commitStarts := func(ctx context.Context, cl *kgo.Client, starts groupstart.Offsets, err error) {
+	commitStarts := func(ctx context.Context, cl *kgo.Client, starts startoffsets.Offsets, err error) {
 		recordio.CommitStartOffsets(ctx, p.s, cl, starts, err)
 	}
-	return slices.Concat(opts, q.Options, groupstart.Hook(commitStarts))
+	return slices.Concat(opts, q.Options, startoffsets.Hook(commitStarts))
 }
 
 func (p *consumerPerf) read(cl *kgo.Client, want int64, timeout, report time.Duration) error {

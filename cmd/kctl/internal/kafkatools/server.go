@@ -36,7 +36,7 @@ func serverStart(a *toolCall) error {
 	if len(a.operands) != 1 {
 		return exit.Usagef("USAGE: kafka-server-start [-daemon] server.properties [--override property=value]*")
 	}
-	loaded, err := launch.LoadBroker(a.s, settings.Options{
+	loaded, err := launch.LoadBroker(a.s, configload.Options{
 		File: a.operands[0], Sets: a.values["override"], Environ: os.Environ(), KafkaCompat: true,
 	})
 	if err != nil {
@@ -46,7 +46,7 @@ func serverStart(a *toolCall) error {
 		return startDaemon(a)
 	}
 	if unregister, err := registerServer(loaded.Broker.NodeID); err != nil {
-		loaded.Warnings = append(loaded.Warnings, settings.Warning{
+		loaded.Warnings = append(loaded.Warnings, configload.Warning{
 			Names: []string{"TMPDIR"}, Text: "kafka-server-stop will not find this broker: " + err.Error(),
 		})
 	} else {

@@ -56,7 +56,7 @@ func runStorage(a *toolCall) error {
 		}
 		return err
 	}
-	loaded, err := launch.LoadBroker(a.s, settings.Options{File: a.value("config"), Environ: os.Environ(), KafkaCompat: true})
+	loaded, err := launch.LoadBroker(a.s, configload.Options{File: a.value("config"), Environ: os.Environ(), KafkaCompat: true})
 	if err != nil {
 		return err
 	}

@@ -14,8 +14,8 @@ import (
 )
 
 var (
-	scramArgument = pattern.New(`^([\w-]+)=\[(.*)\]$`)
-	scramField    = pattern.New(`^\s*(name|password|saltedpassword|salt|iterations)=(?:"(.*?)"|([^,]*))(?:,|$)`)
+	scramArgument = lazyregexp.New(`^([\w-]+)=\[(.*)\]$`)
+	scramField    = lazyregexp.New(`^\s*(name|password|saltedpassword|salt|iterations)=(?:"(.*?)"|([^,]*))(?:,|$)`)
 
 	// errScramSyntax does not quote the argument, which holds a password.
 	errScramSyntax = exit.Usagef("--add-scram: expected SCRAM-SHA-256 or SCRAM-SHA-512, followed by " +

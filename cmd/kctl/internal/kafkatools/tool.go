@@ -176,7 +176,7 @@ func kafkaText(err error) string {
 		return exit.Text(err)
 	}
 	text := err.Error()
-	if a, ok := errors.AsType[*fault.BrokerError](err); ok {
+	if a, ok := errors.AsType[*operr.BrokerError](err); ok {
 		text = a.Message
 	}
 	return exceptionName(k) + ": " + text

@@ -114,7 +114,7 @@ func createTopic(ctx context.Context, a *toolCall, l *admin.Client) error {
 	}
 	outcomes, err := l.CreateTopics(ctx, false, t)
 	if err != nil || len(outcomes) == 0 {
-		return cmp.Or(err, fault.ErrNoResult)
+		return cmp.Or(err, operr.ErrNoResult)
 	}
 	err = outcomes[0].Err
 	if errors.Is(err, kerr.TopicAlreadyExists) && a.has("if-not-exists") {

@@ -13,7 +13,7 @@ import (
 
 // PlanImport plans an import of Kafka's data with these settings, and prints the warnings and
 // a summary. If the import would be refused, it returns the plan along with the error.
-func PlanImport(s *ui.Session, loaded *settings.Loaded) (*migrate.Plan, error) {
+func PlanImport(s *ui.Session, loaded *configload.Loaded) (*kafkaimport.Plan, error) {
 	plan, err := importOptions(loaded).Plan()
 	if err != nil {
 		return nil, &exit.Error{Status: exit.Failed, Text: err.Error()}
@@ -30,7 +30,7 @@ func PlanImport(s *ui.Session, loaded *settings.Loaded) (*migrate.Plan, error) {
 
 // DryRunImport is PlanImport, except that it plans nothing for a data directory with which a
 // broker has already run, since no import would take place there.
-func DryRunImport(s *ui.Session, loaded *settings.Loaded) error {
+func DryRunImport(s *ui.Session, loaded *configload.Loaded) error {
 	if o := importOptions(loaded); o.Done() {
 		s.Info("nothing to import: a broker has already been started with the data directory %s", loaded.Broker.Data)
 		return o.CheckNotOutdated()
@@ -39,8 +39,8 @@ func DryRunImport(s *ui.Session, loaded *settings.Loaded) error {
 	return err
 }
 
-func importOptions(l *settings.Loaded) migrate.Options {
-	return migrate.Options{
+func importOptions(l *configload.Loaded) kafkaimport.Options {
+	return kafkaimport.Options{
 		FS: vfs.OS(), Config: l.Broker, Static: l.Static, Self: metadata.BrokerID(l.Broker.NodeID), Wall: time.Now,
 	}
 }

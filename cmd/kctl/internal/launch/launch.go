@@ -25,11 +25,11 @@ import (
 
 // LoadBroker reads a broker's settings. If they have errors, it prints the warnings too, so that
 // the user can correct everything at once.
-func LoadBroker(s *ui.Session, o settings.Options) (*settings.Loaded, error) {
+func LoadBroker(s *ui.Session, o configload.Options) (*configload.Loaded, error) {
 	if o.ReadFile == nil {
 		o.ReadFile = func(name string) ([]byte, error) { return ui.ReadFile(s.Interrupt, name) }
 	}
-	loaded, err := settings.Load(o)
+	loaded, err := configload.Load(o)
 	if err == nil {
 		loaded.Warnings = append(loaded.Warnings, secretsInArguments(o.Sets)...)
 		return loaded, nil
@@ -42,7 +42,7 @@ func LoadBroker(s *ui.Session, o settings.Options) (*settings.Loaded, error) {
 }
 
 // secretsInArguments warns of the name=value arguments that put a secret into the process list.
-func secretsInArguments(sets []string) (warnings []settings.Warning) {
+func secretsInArguments(sets []string) (warnings []configload.Warning) {
 	for _, set := range sets {
 		name, value, _ := strings.Cut(set, "=")
 		name, value = strings.TrimSpace(name), strings.TrimSpace(value)
@@ -53,7 +53,7 @@ func secretsInArguments(sets []string) (warnings []settings.Warning) {
 			}
 		}
 		if known && o.IsSecretValue(value) && value != "" && !strings.Contains(value, "${") {
-			warnings = append(warnings, settings.Warning{
+			warnings = append(warnings, configload.Warning{
 				Names: []string{name},
 				Text: "a secret on the command line is visible to other users on this host; put it in the " +
 					"properties file instead",
@@ -63,14 +63,14 @@ func secretsInArguments(sets []string) (warnings []settings.Warning) {
 	return warnings
 }
 
-func PrintWarnings(s *ui.Session, warnings []settings.Warning) {
+func PrintWarnings(s *ui.Session, warnings []configload.Warning) {
 	for _, w := range warnings {
 		s.Info("warning: %s", w)
 	}
 }
 
 // RunBroker serves until ctx ends. With asKafka it also announces its start in the words of Kafka's log.
-func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKafka bool) error {
+func RunBroker(ctx context.Context, s *ui.Session, loaded *configload.Loaded, asKafka bool) error {
 	ctx, stop := untilHangup(ctx)
 	defer stop()
 	log, level := newLogger(s, loaded)
@@ -180,7 +180,7 @@ func hideFromGit(data string) {
 	}
 }
 
-func explainStartError(err error, loaded *settings.Loaded) error {
+func explainStartError(err error, loaded *configload.Loaded) error {
 	if denied, ok := errors.AsType[*fs.PathError](err); ok && errors.Is(denied, fs.ErrPermission) {
 		return &exit.Error{Err: err, Advice: permissionAdvice(loaded.CompatImage)}
 	}
@@ -200,7 +200,7 @@ func permissionAdvice(compatImage bool) string {
 }
 
 // newLogger writes text for people and JSON for machines. The level may be changed at any time.
-func newLogger(s *ui.Session, l *settings.Loaded) (*slog.Logger, *slog.LevelVar) {
+func newLogger(s *ui.Session, l *configload.Loaded) (*slog.Logger, *slog.LevelVar) {
 	level := &slog.LevelVar{}
 	_ = level.UnmarshalText([]byte(l.Broker.Process.LogLevel)) // checked when it was loaded
 	opts := &slog.HandlerOptions{Level: level}

@@ -19,12 +19,12 @@ import (
 // change is one command that changes a mirror.
 type change struct {
 	mirrorops.Client
-	q private.ChangeMirrorRequest
+	q kctlmsg.ChangeMirrorRequest
 }
 
 // changeAction wraps do in a command that connects to the cluster and builds the request for
 // action from the command line.
-func changeAction[T any](action private.MirrorAction, do func(*ui.Session, *cli.Context, change) ([]T, error),
+func changeAction[T any](action kctlmsg.MirrorAction, do func(*ui.Session, *cli.Context, change) ([]T, error),
 ) func(*ui.Session, *cli.Context) ([]T, error) {
 	return func(s *ui.Session, c *cli.Context) ([]T, error) {
 		name, m, closeClient, err := open(s, c)
@@ -33,7 +33,7 @@ func changeAction[T any](action private.MirrorAction, do func(*ui.Session, *cli.
 		}
 		defer closeClient()
 		topics, _ := topicPatterns(c) // open has checked them
-		rows, err := do(s, c, change{m, private.ChangeMirrorRequest{Name: name, Action: action, Topics: topics}})
+		rows, err := do(s, c, change{m, kctlmsg.ChangeMirrorRequest{Name: name, Action: action, Topics: topics}})
 		if status, _ := exit.Classify(err); status == exit.Usage && len(topics) > 0 {
 			// The brokers have one error code for all faults of a request.
 			ctx, cancel := context.WithTimeout(c.Context, m.Timeout)
@@ -46,7 +46,7 @@ func changeAction[T any](action private.MirrorAction, do func(*ui.Session, *cli.
 	}
 }
 
-func (ch change) preview(c *cli.Context) (private.ChangeMirrorResponse, error) {
+func (ch change) preview(c *cli.Context) (kctlmsg.ChangeMirrorResponse, error) {
 	ctx, cancel := context.WithTimeout(c.Context, ch.Timeout)
 	defer cancel()
 	ch.q.DryRun = true
@@ -60,7 +60,7 @@ func (ch change) run(s *ui.Session, c *cli.Context, planned ops.Change) (status 
 // topicChange is what a command did to one topic.
 type topicChange struct {
 	topic, action, status string
-	missing               []private.MissingItem // of a cut-over
+	missing               []kctlmsg.MissingItem // of a cut-over
 }
 
 func topicChangeColumns() []output.Column[topicChange] {
@@ -79,7 +79,7 @@ func (ch change) rows(topics []string, status string) (rows []topicChange) {
 }
 
 func sendChange(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error) {
-	var changed private.ChangeMirrorResponse
+	var changed kctlmsg.ChangeMirrorResponse
 	status, err := ch.run(s, c, ch.ActionChange(ch.q, &changed))
 	if status == ops.Failed {
 		return nil, err
@@ -88,15 +88,15 @@ func sendChange(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error)
 	return ch.rows(changed.Topics, status), err
 }
 
-func reportChange(s *ui.Session, action private.MirrorAction, changed private.ChangeMirrorResponse) {
+func reportChange(s *ui.Session, action kctlmsg.MirrorAction, changed kctlmsg.ChangeMirrorResponse) {
 	reportNotes(s, changed.Notes)
 	if len(changed.Topics) > 0 {
 		return
 	}
 	switch action {
-	case private.MirrorPause:
+	case kctlmsg.MirrorPause:
 		s.Info("no topics to pause: all selected topics are already paused or stopped")
-	case private.MirrorResume:
+	case kctlmsg.MirrorResume:
 		s.Info("no topics to resume: each selected topic is already being mirrored, is stopped, or is excluded by the " +
 			"mirror's settings")
 	default:
@@ -111,7 +111,7 @@ func pauseCommand(s *ui.Session) *cli.Command {
 			"cluster deletes during the pause are never copied.",
 			"kctl mirror pause old", "kctl mirror pause old --topics clicks"),
 		Flags:  cmdline.JoinFlags([]cli.Flag{topicsFlag()}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, topicChangeColumns(), changeAction(private.MirrorPause, sendChange)),
+		Action: output.ListAction(s, topicChangeColumns(), changeAction(kctlmsg.MirrorPause, sendChange)),
 	})
 }
 
@@ -123,7 +123,7 @@ func resumeCommand(s *ui.Session) *cli.Command {
 			"beginning.",
 			"kctl mirror resume old", "kctl mirror resume old --topics clicks"),
 		Flags:  cmdline.JoinFlags([]cli.Flag{topicsFlag()}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, topicChangeColumns(), changeAction(private.MirrorResume, sendChange)),
+		Action: output.ListAction(s, topicChangeColumns(), changeAction(kctlmsg.MirrorResume, sendChange)),
 	})
 }
 
@@ -135,7 +135,7 @@ func deleteCommand(s *ui.Session) *cli.Command {
 			"Afterwards, you can no longer use `kctl mirror back` with this mirror, and frozen source topics remain frozen.",
 			"kctl mirror delete old --dry-run", "kctl mirror delete old"),
 		Flags:  cmdline.JoinFlags(nil, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, topicChangeColumns(), changeAction(private.MirrorDelete, deleteMirror)),
+		Action: output.ListAction(s, topicChangeColumns(), changeAction(kctlmsg.MirrorDelete, deleteMirror)),
 	})
 }
 

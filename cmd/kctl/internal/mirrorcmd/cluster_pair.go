@@ -20,7 +20,7 @@ import (
 // read the source as well as the copy.
 type clusterPair struct {
 	rawlog.Clusters
-	status      private.Mirror // with only the topics of --topics
+	status      kctlmsg.Mirror // with only the topics of --topics
 	settings    mirror.Settings
 	topicFilter mirror.Filter // --topics
 }
@@ -43,7 +43,7 @@ func withDestinationCluster[T any](do func(*ui.Session, *cli.Context, *clusterPa
 		}
 		ctx, cancel := context.WithTimeout(c.Context, local.Timeout)
 		defer cancel()
-		if b.status, err = local.Follow(ctx, name, func(private.Mirror) (bool, error) { return true, nil }); err != nil {
+		if b.status, err = local.Follow(ctx, name, func(kctlmsg.Mirror) (bool, error) { return true, nil }); err != nil {
 			return nil, err
 		}
 		if b.settings, err = mirror.ParseSettings(b.status.Settings); err != nil {
@@ -54,10 +54,10 @@ func withDestinationCluster[T any](do func(*ui.Session, *cli.Context, *clusterPa
 			return nil, err
 		}
 		b.topicFilter, _ = mirror.NewFilter(patterns...) // likewise
-		b.status.Topics = slices.DeleteFunc(b.status.Topics, func(t private.MirrorTopic) bool {
+		b.status.Topics = slices.DeleteFunc(b.status.Topics, func(t kctlmsg.MirrorTopic) bool {
 			return !b.topicFilter.Match(t.Name)
 		})
-		if slices.ContainsFunc(b.status.Topics, func(t private.MirrorTopic) bool { return t.Name == private.HiddenName }) {
+		if slices.ContainsFunc(b.status.Topics, func(t kctlmsg.MirrorTopic) bool { return t.Name == kctlmsg.HiddenName }) {
 			return nil, &exit.Error{
 				Status: exit.Denied, Text: "the mirror includes topics that you are not authorized to describe",
 				Advice: "use --topics " +
@@ -69,10 +69,10 @@ func withDestinationCluster[T any](do func(*ui.Session, *cli.Context, *clusterPa
 }
 
 // requireTopics fails with the status NotFound if a valid pattern matches no topic of a mirror.
-func requireTopics(m private.Mirror, patterns []string) error {
+func requireTopics(m kctlmsg.Mirror, patterns []string) error {
 	for _, p := range patterns {
 		one, _ := mirror.NewFilter(p) // it is valid
-		if !slices.ContainsFunc(m.Topics, func(t private.MirrorTopic) bool { return one.Match(t.Name) }) {
+		if !slices.ContainsFunc(m.Topics, func(t kctlmsg.MirrorTopic) bool { return one.Match(t.Name) }) {
 			return &exit.Error{
 				Status: exit.NotFound, Text: "mirror " + m.Name + " has no topic that matches " + p,
 				Advice: "run " + humanize.Command("`kctl mirror status %s`", m.Name) + " to list its topics",

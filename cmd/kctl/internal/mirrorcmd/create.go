@@ -77,7 +77,7 @@ func createCommand(s *ui.Session) *cli.Command {
 
 // plan describes the topics that a new mirror will copy.
 type plan struct {
-	private.MirrorPlan
+	kctlmsg.MirrorPlan
 	name, source, status string
 }
 
@@ -130,7 +130,7 @@ func planColumns() []output.Column[plan] {
 				"missing-right, skipped, access or users), topic, group and text",
 			Value: func(p plan) any { return output.EmptyIfNil(mirrorops.Omissions(p.MirrorMetadata)) },
 		},
-		missingColumn(func(p plan) []private.MissingItem { return p.Missing }),
+		missingColumn(func(p plan) []kctlmsg.MissingItem { return p.Missing }),
 	}
 }
 
@@ -152,15 +152,15 @@ func create(s *ui.Session, c *cli.Context) (*plan, error) {
 		return nil, err
 	}
 	defer closeClient()
-	targets := dial.Seeds(g.Target)
+	targets := clientauth.Seeds(g.Target)
 	if len(targets) > 0 && !slices.ContainsFunc(targets, func(t string) bool { return slices.Contains(m.Seeds, t) }) {
 		s.Warn("using %s as the destination cluster, although the configuration file specifies %s as the target; use "+
 			"-b to select a different destination",
 			strings.Join(m.Seeds, ","), g.Target)
 	}
-	p := &plan{name: name, source: settings[dial.Bootstrap]}
+	p := &plan{name: name, source: settings[clientauth.Bootstrap]}
 	p.status, err = cmdline.RunChange(s, c, m.Client, ops.ValidatedChange(func(ctx context.Context, dry bool) (err error) {
-		p.MirrorPlan, err = m.Create(ctx, private.CreateMirrorRequest{Name: name, Settings: settings, DryRun: dry})
+		p.MirrorPlan, err = m.Create(ctx, kctlmsg.CreateMirrorRequest{Name: name, Settings: settings, DryRun: dry})
 		return err
 	}, func(ctx context.Context) error { return m.WaitForTopics(ctx, p.MirrorPlan) }))
 	switch {
@@ -196,7 +196,7 @@ func printPlan(s *ui.Session, printer *output.Printer, p plan) error {
 	}
 	switch p.status {
 	case "planned":
-		alters := func(m private.MissingItem) bool { return strings.HasPrefix(m.Command, "kctl mirror alter") }
+		alters := func(m kctlmsg.MissingItem) bool { return strings.HasPrefix(m.Command, "kctl mirror alter") }
 		if slices.ContainsFunc(p.Missing, alters) {
 			fmt.Fprintln(s.Out, "you can also pass the -c settings suggested above to `kctl mirror create`")
 		}
@@ -290,18 +290,18 @@ func alter(s *ui.Session, c *cli.Context) ([]settingChange, error) {
 	if err != nil {
 		return nil, err
 	}
-	q := private.ChangeMirrorRequest{Name: name, Action: private.MirrorAlter}
+	q := kctlmsg.ChangeMirrorRequest{Name: name, Action: kctlmsg.MirrorAlter}
 	if q.Settings, err = g.Changes(s, before.Settings); err != nil {
 		return nil, err
 	}
-	var changed private.ChangeMirrorResponse
+	var changed kctlmsg.ChangeMirrorResponse
 	status, err := cmdline.RunChange(s, c, m.Client, m.ActionChange(q, &changed))
 	if err != nil {
 		return nil, err
 	}
 	reportNotes(s, changed.Notes)
 	var rows []settingChange
-	shown := dial.Settings(q.Settings).Redacted()
+	shown := clientauth.Settings(q.Settings).Redacted()
 	for _, setting := range slices.Sorted(maps.Keys(shown)) {
 		if q.Settings[setting] == "" {
 			shown[setting] = ""

@@ -50,7 +50,7 @@ func failbackCommand(s *ui.Session) *cli.Command {
 }
 
 type failbackRow struct {
-	back.Row
+	failback.Row
 	status string
 }
 
@@ -97,7 +97,7 @@ func failbackColumns() []output.Column[failbackRow] {
 }
 
 func runFailback(s *ui.Session, c *cli.Context, b *clusterPair) (rows []failbackRow, err error) {
-	job := back.Job{Mirror: b.status.Name, Groups: b.settings.Groups.Match}
+	job := failback.Job{Mirror: b.status.Name, Groups: b.settings.Groups.Match}
 	if job.Topics, err = failbackTopics(s, b.status, c.Bool("cancel")); err != nil || len(job.Topics) == 0 {
 		return nil, err
 	}
@@ -120,7 +120,7 @@ func runFailback(s *ui.Session, c *cli.Context, b *clusterPair) (rows []failback
 	defer closeSource()
 	job.Clusters = b.Clusters
 	warnOfChanges(c.Context, s, b, job.Topics)
-	var result []back.Row
+	var result []failback.Row
 	ch := ops.ValidatedChange(func(ctx context.Context, dry bool) (err error) {
 		job.DryRun = dry
 		result, err = job.Run(ctx)
@@ -146,14 +146,14 @@ func runFailback(s *ui.Session, c *cli.Context, b *clusterPair) (rows []failback
 	}
 	if status == ops.Done {
 		s.Info("sent %s from %s to the source; start the clients with bootstrap.servers=%s", units.Count(sent, "record"),
-			units.Count(len(job.Topics), "topic"), b.status.Settings[dial.Bootstrap])
+			units.Count(len(job.Topics), "topic"), b.status.Settings[clientauth.Bootstrap])
 	}
 	return rows, err
 }
 
 // warnOfChanges lists the settings, offsets, finished jobs, ACLs and quotas in which the source
 // differs from this cluster, and will still differ after the way back.
-func warnOfChanges(ctx context.Context, s *ui.Session, b *clusterPair, topics []private.MirrorTopic) {
+func warnOfChanges(ctx context.Context, s *ui.Session, b *clusterPair, topics []kctlmsg.MirrorTopic) {
 	comparison := b.comparison()
 	comparison.Mirror.Topics = topics
 	changes, unknown := comparison.Changes(ctx)
@@ -171,7 +171,7 @@ func warnOfChanges(ctx context.Context, s *ui.Session, b *clusterPair, topics []
 
 // warnOfRemovedRecords says what becomes of the records that were removed here since the cut-over.
 // It never trims the source, which may have the last copy.
-func warnOfRemovedRecords(s *ui.Session, rows []back.Row, dryRun bool) {
+func warnOfRemovedRecords(s *ui.Session, rows []failback.Row, dryRun bool) {
 	var topics []string
 	starts, tombstones := map[string][]string{}, 0
 	for _, r := range rows {
@@ -195,7 +195,7 @@ func warnOfRemovedRecords(s *ui.Session, rows []back.Row, dryRun bool) {
 
 // failbackTopics returns the topics on which `kctl mirror back` must work. It tells the user why it
 // skips the others.
-func failbackTopics(s *ui.Session, m private.Mirror, cancel bool) (topics []private.MirrorTopic, err error) {
+func failbackTopics(s *ui.Session, m kctlmsg.Mirror, cancel bool) (topics []kctlmsg.MirrorTopic, err error) {
 	for _, t := range m.Topics {
 		switch {
 		case !mirrorops.HasEnded(t.State):
@@ -208,7 +208,7 @@ func failbackTopics(s *ui.Session, m private.Mirror, cancel bool) (topics []priv
 				"until you restore its original max.message.bytes setting", t.Name)
 		case t.Deleted:
 			s.Warn("topic %s was deleted from this cluster, so none of its records are sent; the source topic is kept", t.Name)
-		case t.State == private.StateReturned && !cancel:
+		case t.State == kctlmsg.StateReturned && !cancel:
 			s.Info("topic %s has already been moved back to the source", t.Name)
 		default:
 			topics = append(topics, t)
@@ -217,7 +217,7 @@ func failbackTopics(s *ui.Session, m private.Mirror, cancel bool) (topics []priv
 	return topics, nil
 }
 
-func cancelFailback(s *ui.Session, c *cli.Context, job back.Job) error {
+func cancelFailback(s *ui.Session, c *cli.Context, job failback.Job) error {
 	status, err := cmdline.RunChange(s, c, job.Local, ops.Change{Apply: job.Cancel, Confirm: job.Local.WaitForMetadata})
 	topics := units.Count(len(job.Topics), "topic")
 	switch status {

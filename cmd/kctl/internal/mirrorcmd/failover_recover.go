@@ -25,11 +25,11 @@ import (
 
 // loss describes the records that one partition loses in a failover or a recovery.
 type loss struct {
-	private.MirrorLoss
+	kctlmsg.MirrorLoss
 	status string
 }
 
-func losses(changed private.ChangeMirrorResponse, status string) (rows []loss) {
+func losses(changed kctlmsg.ChangeMirrorResponse, status string) (rows []loss) {
 	for _, l := range changed.Losses {
 		rows = append(rows, loss{l, status})
 	}
@@ -71,7 +71,7 @@ func failoverCommand(s *ui.Session) *cli.Command {
 			"kctl mirror failover old --dry-run", "kctl mirror failover old --topics clicks"),
 		Flags: cmdline.JoinFlags([]cli.Flag{topicsFlag()},
 			output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, columns, changeAction(private.MirrorFailover, failover)),
+		Action: output.ListAction(s, columns, changeAction(kctlmsg.MirrorFailover, failover)),
 	})
 }
 
@@ -107,7 +107,7 @@ func failover(s *ui.Session, c *cli.Context, ch change) ([]loss, error) {
 	return losses(ended.ChangeMirrorResponse, status), err
 }
 
-func failoverSummary(planned private.ChangeMirrorResponse) []string {
+func failoverSummary(planned kctlmsg.ChangeMirrorResponse) []string {
 	var lag int64
 	var unknown, aborted int
 	for _, l := range planned.Losses {
@@ -159,13 +159,13 @@ func recoverCommand(s *ui.Session) *cli.Command {
 			Name: "discard-older", Usage: "allow a partition to be copied again from the beginning, even if this " +
 				"cluster then loses older records that the source no longer has",
 		}}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, columns, changeAction(private.MirrorRecover, recoverPartitions)),
+		Action: output.ListAction(s, columns, changeAction(kctlmsg.MirrorRecover, recoverPartitions)),
 	})
 }
 
 func recoverPartitions(s *ui.Session, c *cli.Context, ch change) ([]loss, error) {
 	if c.Bool("discard-older") {
-		ch.q.Deletions = private.DeleteAll
+		ch.q.Deletions = kctlmsg.DeleteAll
 	}
 	planned, err := ch.preview(c)
 	if err != nil {
@@ -208,13 +208,13 @@ func recoverPartitions(s *ui.Session, c *cli.Context, ch change) ([]loss, error)
 	case status == ops.Failed:
 		return nil, err
 	}
-	reportNotes(s, slices.DeleteFunc(changed.Notes, func(n private.MirrorNote) bool {
+	reportNotes(s, slices.DeleteFunc(changed.Notes, func(n kctlmsg.MirrorNote) bool {
 		return slices.Contains(planned.Notes, n)
 	}))
 	return losses(changed, status), err
 }
 
-func sameLoss(a, b private.MirrorLoss) bool {
+func sameLoss(a, b kctlmsg.MirrorLoss) bool {
 	return a.Topic == b.Topic && a.Partition == b.Partition && a.FromScratch == b.FromScratch &&
 		(a.From == b.From && a.To == b.To || mirror.IsLossless(b))
 }

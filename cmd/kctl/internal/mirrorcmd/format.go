@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func groupsACLsQuotasText(x private.MirrorMetadata) string {
+func groupsACLsQuotasText(x kctlmsg.MirrorMetadata) string {
 	return fmt.Sprintf("%s, %s and %s",
 		units.Count(x.Groups, "group"), units.Count(x.ACLs, "ACL"), units.Count(x.Quotas, "quota"))
 }
@@ -51,7 +51,7 @@ func noteLines(notes []mirrorops.Note, all bool) (lines [][]string) {
 	return lines
 }
 
-func reportNotes(s *ui.Session, notes []private.MirrorNote) {
+func reportNotes(s *ui.Session, notes []kctlmsg.MirrorNote) {
 	for _, n := range notes {
 		s.Info("%s", ui.Printable(n.Text))
 	}
@@ -67,21 +67,21 @@ type progress struct {
 	LeftMs           *int64           `json:"left_ms"`
 	Unchecked        int              `json:"unchecked_partitions,omitempty"`
 	ended            bool             // nothing is copied any more, so there is no lag
-	last             *private.LastLag // set while the source does not answer
+	last             *kctlmsg.LastLag // set while the source does not answer
 	copied           float64          // see mirror.PercentCopied
 	obstacles        []mirror.Obstacle
 }
 
-func mirrorProgress(m private.Mirror) progress {
+func mirrorProgress(m kctlmsg.Mirror) progress {
 	return newProgress(m.State, m.MirrorLag, mirror.Obstacles(m, 0))
 }
 
 // topicOrPartitionProgress is the progress of a topic or a partition.
-func topicOrPartitionProgress(state string, l private.MirrorLag) progress {
+func topicOrPartitionProgress(state string, l kctlmsg.MirrorLag) progress {
 	return newProgress(state, l, mirror.LagObstacles(l, 0))
 }
 
-func newProgress(state string, l private.MirrorLag, obstacles []mirror.Obstacle) progress {
+func newProgress(state string, l kctlmsg.MirrorLag, obstacles []mirror.Obstacle) progress {
 	return progress{
 		max(0, l.Records), output.NilIfUnknown(l.LagRecords), output.NilIfUnknown(l.LagMs), max(0, l.RecordsPerSecond),
 		max(0, l.BytesPerSecond), output.NilIfUnknown(l.LeftMs), l.UncheckedPartitions, mirror.HasEnded(state), l.Last,

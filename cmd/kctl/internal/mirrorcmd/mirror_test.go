@@ -9,7 +9,7 @@ import (
 
 func TestInvalidMirrorArgumentsAreRejectedBeforeConnecting(t *testing.T) {
 	const from = "mirror create old --from 127.0.0.1:1 "
-	testkit.Tree(Command).ExpectUsageErrors(t, map[string]string{
+	clitest.Tree(Command).ExpectUsageErrors(t, map[string]string{
 		"mirror create":                    "missing mirror name",
 		"mirror create old":                "--from HOST:PORT",
 		from + "--topics=":                 "--topics is empty",
@@ -24,7 +24,7 @@ func TestInvalidMirrorArgumentsAreRejectedBeforeConnecting(t *testing.T) {
 }
 
 func TestProgressLineNeverOverstatesProgress(t *testing.T) {
-	for want, lag := range map[string]private.MirrorLag{
+	for want, lag := range map[string]kctlmsg.MirrorLag{
 		"lag unknown, 0 B/s":                              {LagRecords: -1, LagMs: -1, LeftMs: -1},
 		"the source has newer records in 1 stopped topic": {OutdatedTopics: 1},
 		"group offsets have not been copied yet":          {OffsetsDue: true},
@@ -37,7 +37,7 @@ func TestProgressLineNeverOverstatesProgress(t *testing.T) {
 			Records: 1000, LagRecords: 3000, LagMs: -1, LeftMs: 180_000,
 		},
 	} {
-		m := private.Mirror{State: private.StateMirroring, MirrorLag: lag, Topics: make([]private.MirrorTopic, 1)}
+		m := kctlmsg.Mirror{State: kctlmsg.StateMirroring, MirrorLag: lag, Topics: make([]kctlmsg.MirrorTopic, 1)}
 		if got := mirrorProgress(m).line(); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}

@@ -11,7 +11,7 @@ import (
 )
 
 // missingColumn is the key with what clients will miss here. Tables have lines instead.
-func missingColumn[T any](of func(T) []private.MissingItem) output.Column[T] {
+func missingColumn[T any](of func(T) []kctlmsg.MissingItem) output.Column[T] {
 	return output.Column[T]{
 		Key: "missing", Head: "-", Value: func(row T) any { return output.EmptyIfNil(of(row)) },
 		Doc: "resources that clients need but that are missing from this cluster. Each entry has the keys kind, " +
@@ -22,7 +22,7 @@ func missingColumn[T any](of func(T) []private.MissingItem) output.Column[T] {
 	}
 }
 
-func missingLines(missing []private.MissingItem) (lines []string) {
+func missingLines(missing []kctlmsg.MissingItem) (lines []string) {
 	for _, m := range missing {
 		lines = append(lines, "missing: "+ui.Printable(m.String()))
 	}
@@ -30,17 +30,17 @@ func missingLines(missing []private.MissingItem) (lines []string) {
 }
 
 // isListed reports whether a note repeats an entry of the list.
-func isListed(missing []private.MissingItem, note string) bool {
-	return slices.ContainsFunc(missing, func(m private.MissingItem) bool { return strings.HasPrefix(note, m.Text) })
+func isListed(missing []kctlmsg.MissingItem, note string) bool {
+	return slices.ContainsFunc(missing, func(m kctlmsg.MissingItem) bool { return strings.HasPrefix(note, m.Text) })
 }
 
 // otherOmissions returns the notes about what a mirror does not copy, except those in the list.
-func otherOmissions(x private.MirrorMetadata, missing []private.MissingItem) []mirrorops.Note {
+func otherOmissions(x kctlmsg.MirrorMetadata, missing []kctlmsg.MissingItem) []mirrorops.Note {
 	return slices.DeleteFunc(mirrorops.Omissions(x), func(n mirrorops.Note) bool { return isListed(missing, n.Text) })
 }
 
 // withMissing gives each entry to the row of its first topic, or else to the first row.
-func withMissing(rows []topicChange, missing []private.MissingItem) []topicChange {
+func withMissing(rows []topicChange, missing []kctlmsg.MissingItem) []topicChange {
 	if len(rows) == 0 {
 		return nil
 	}
@@ -53,8 +53,8 @@ func withMissing(rows []topicChange, missing []private.MissingItem) []topicChang
 
 // stillMissing returns the list of a cut-over's request without what the cut-over has waited for.
 // accepted says that it has not waited for finished jobs.
-func stillMissing(ended mirrorops.EndResult, accepted bool) []private.MissingItem {
-	return slices.DeleteFunc(ended.Missing, func(m private.MissingItem) bool {
-		return m.BlocksCutover && (m.Kind != private.MissingJobs || !accepted)
+func stillMissing(ended mirrorops.EndResult, accepted bool) []kctlmsg.MissingItem {
+	return slices.DeleteFunc(ended.Missing, func(m kctlmsg.MissingItem) bool {
+		return m.BlocksCutover && (m.Kind != kctlmsg.MissingJobs || !accepted)
 	})
 }

@@ -62,7 +62,7 @@ func sourceInput(s *ui.Session, c *cli.Context) (g mirrorconfig.Input, err error
 		}
 	}
 	if c.IsSet("from") {
-		g.Connection[dial.Bootstrap] = strings.Join(c.StringSlice("from"), ",")
+		g.Connection[clientauth.Bootstrap] = strings.Join(c.StringSlice("from"), ",")
 	}
 	return g, nil
 }
@@ -92,8 +92,8 @@ func openSource(s *ui.Session, c *cli.Context, stored map[string]string) (_ ops.
 		return source, nil, err
 	}
 	opts = append(opts, kgo.ClientID("kctl"), kgo.MetadataMinAge(100*time.Millisecond),
-		dial.WarnTo(func(text string) { s.WarnOnce("%s", text) }))
-	source.Seeds = dial.Seeds(plain[dial.Bootstrap])
+		clientauth.WarnTo(func(text string) { s.WarnOnce("%s", text) }))
+	source.Seeds = clientauth.Seeds(plain[clientauth.Bootstrap])
 	source.Derive = func(more ...kgo.Opt) (*kgo.Client, error) {
 		return kgo.NewClient(append(opts[:len(opts):len(opts)], more...)...)
 	}
@@ -106,7 +106,7 @@ func openSource(s *ui.Session, c *cli.Context, stored map[string]string) (_ ops.
 	if err := source.Kafka.Ping(ctx); err != nil {
 		source.Kafka.Close()
 		return source, nil, &exit.Error{
-			Text: "cannot connect to the source cluster at " + plain[dial.Bootstrap], Err: err,
+			Text: "cannot connect to the source cluster at " + plain[clientauth.Bootstrap], Err: err,
 			Advice: "this command connects to the source directly; use --from or --mirror-config to specify a " +
 				"different address or credentials",
 		}

@@ -28,7 +28,7 @@ const watchInterval = 2 * time.Second
 
 // status is a mirror at one moment.
 type status struct {
-	private.Mirror
+	kctlmsg.Mirror
 	at         time.Time
 	partitions bool // the user has asked for them
 }
@@ -46,7 +46,7 @@ type topicRow struct {
 	progress
 	Frozen      bool                            `json:"frozen"`
 	LateRecords int64                           `json:"late_records"`
-	Pending     []private.MirrorPendingDeletion `json:"pending"`
+	Pending     []kctlmsg.MirrorPendingDeletion `json:"pending"`
 	Details     []partitionRow                  `json:"partition_details,omitempty"`
 }
 
@@ -94,7 +94,7 @@ func listColumns() []output.Column[status] {
 		},
 		{
 			Key: "source", Doc: "bootstrap addresses of the source cluster",
-			Value: func(m status) any { return m.Settings[dial.Bootstrap] },
+			Value: func(m status) any { return m.Settings[clientauth.Bootstrap] },
 		},
 		{
 			Key: "source_cluster_id", Wide: true, Doc: "ID of the source cluster",
@@ -182,7 +182,7 @@ func list(s *ui.Session, c *cli.Context) (rows []status, _ error) {
 		return nil, err
 	}
 	defer closeClient()
-	all, err := mirrorops.Client{Client: l.Ops()}.Describe(ctx, private.MirrorsRequest{})
+	all, err := mirrorops.Client{Client: l.Ops()}.Describe(ctx, kctlmsg.MirrorsRequest{})
 	for _, m := range all.Mirrors {
 		rows = append(rows, status{Mirror: m, at: s.Now()})
 		if m.Last != nil {
@@ -272,7 +272,7 @@ func awaitCatchUp(s *ui.Session, c *cli.Context, m mirrorops.Client, name string
 	ctx, cancel := context.WithTimeout(c.Context, limit)
 	defer cancel()
 	report, why := s.Progress(), ""
-	err = m.AwaitCatchUp(ctx, name, c.Int64("max-lag"), func(found private.Mirror) {
+	err = m.AwaitCatchUp(ctx, name, c.Int64("max-lag"), func(found kctlmsg.Mirror) {
 		why = ": " + mirrorProgress(found).line()
 		if found.SourceError != "" {
 			report("the source is not responding: " + found.SourceError)
@@ -321,7 +321,7 @@ func watchStatus(s *ui.Session, c *cli.Context, poll func() (*status, error)) er
 			return err
 		}
 		last = now
-		if !tick.Sleep(c.Context.Done(), watchInterval) {
+		if !timeutil.Sleep(c.Context.Done(), watchInterval) {
 			return c.Context.Err()
 		}
 	}
@@ -339,7 +339,7 @@ func newNotes(before, now []mirrorops.Note) []mirrorops.Note {
 
 func printStatus(s *ui.Session, p *output.Printer, m status) error {
 	fmt.Fprintf(s.Out, "mirror %s  %s  from %s\n%s; %s, %s\n", m.Name, m.State,
-		ui.Printable(m.Settings[dial.Bootstrap]),
+		ui.Printable(m.Settings[clientauth.Bootstrap]),
 		m.progress().line(), units.Count(len(m.Topics), "topic"), groupsACLsQuotasText(m.MirrorMetadata))
 	var errs []error
 	if p.Format == "wide" {

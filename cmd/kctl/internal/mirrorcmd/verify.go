@@ -98,7 +98,7 @@ func verifyColumns() []output.Column[verify.Row] {
 				"or quotas; the value missing marks resources that clients need but that are not mirrored",
 			Value: func(r verify.Row) any { return string(r.Subject) },
 		},
-		missingColumn(func(r verify.Row) []private.MissingItem { return r.Missing }),
+		missingColumn(func(r verify.Row) []kctlmsg.MissingItem { return r.Missing }),
 	}
 }
 
@@ -155,8 +155,8 @@ func summarizeRows(rows []verify.Row) verifySummary {
 
 // hasMissingOffsets reports whether a row forbids calling the offsets of groups equal.
 func hasMissingOffsets(r verify.Row) bool {
-	return slices.ContainsFunc(r.Missing, func(m private.MissingItem) bool {
-		return m.Kind == private.MissingGroups || m.Kind == private.MissingJobs
+	return slices.ContainsFunc(r.Missing, func(m kctlmsg.MissingItem) bool {
+		return m.Kind == kctlmsg.MissingGroups || m.Kind == kctlmsg.MissingJobs
 	})
 }
 

@@ -94,7 +94,7 @@ func parse(s *ui.Session, file, text, mirrorName string) (Input, error) {
 	if err := cmp.Or(err, admin.CheckEmptyProperties(values)); err != nil {
 		return g, err
 	}
-	resolver := providers.Resolver{Settings: values, Getenv: s.Getenv, ReadFile: s.ReadText}
+	resolver := configprovider.Resolver{Settings: values, Getenv: s.Getenv, ReadFile: s.ReadText}
 	for _, l := range filters {
 		switch value, err := filterValue(l, resolver, warn); {
 		case err != nil:
@@ -113,9 +113,9 @@ func parse(s *ui.Session, file, text, mirrorName string) (Input, error) {
 	}
 	var unused []string
 	for name, value := range values {
-		if dial.IsSetting(name) {
+		if clientauth.IsSetting(name) {
 			g.Connection[name], g.ConnectionComplete = value, true
-		} else if admin.IsClientProperty(name) && !strings.HasPrefix(name, providers.Setting) {
+		} else if admin.IsClientProperty(name) && !strings.HasPrefix(name, configprovider.Setting) {
 			unused = append(unused, name)
 		}
 	}
@@ -129,7 +129,7 @@ func parse(s *ui.Session, file, text, mirrorName string) (Input, error) {
 // filterValue returns a filter's patterns from a line of a properties file, with its references
 // resolved. It refuses a value into which a secret, a comment or quotes have slipped, since they
 // would become part of a pattern.
-func filterValue(l properties.Property, r providers.Resolver, warn func(string, ...any)) (string, error) {
+func filterValue(l properties.Property, r configprovider.Resolver, warn func(string, ...any)) (string, error) {
 	resolved, err := r.Resolve(l.Value)
 	value := strings.TrimSpace(resolved.Value)
 	switch {

@@ -50,7 +50,7 @@ func TestFileFiltersNeverSelectMoreThanWritten(t *testing.T) {
 }
 
 func TestCommandLineExclusionsAddToFileExclusions(t *testing.T) {
-	s, _, _ := testkit.Session(sameNames+"topics=a\ntopics.exclude=pii-.*", nil)
+	s, _, _ := clitest.Session(sameNames+"topics=a\ntopics.exclude=pii-.*", nil)
 	g, err := ReadFile(s, "-", "old")
 	for _, pair := range []string{"topics.exclude=other", "topics.exclude=", "topics.include=b"} {
 		if err == nil {

@@ -10,8 +10,8 @@ import (
 
 // resolveAWSProfile replaces the name of an AWS profile by its access key, since a broker reads no
 // files for a user. It refuses a temporary key, with which the mirror would stop within hours.
-func (g Input) resolveAWSProfile(s *ui.Session, plain dial.Settings) error {
-	profile := plain[dial.AWSProfile]
+func (g Input) resolveAWSProfile(s *ui.Session, plain clientauth.Settings) error {
+	profile := plain[clientauth.AWSProfile]
 	if profile == "" {
 		return nil
 	}
@@ -34,12 +34,12 @@ func (g Input) resolveAWSProfile(s *ui.Session, plain dial.Settings) error {
 	}
 	s.Warn("the mirror stores the current access key of AWS profile %q; use `kctl mirror alter` to update the key later",
 		profile)
-	delete(plain, dial.AWSProfile)
-	plain[dial.Username], plain[dial.Password] = key.AccessKey, key.SecretKey
+	delete(plain, clientauth.AWSProfile)
+	plain[clientauth.Username], plain[clientauth.Password] = key.AccessKey, key.SecretKey
 	return nil
 }
 
 // CheckAWSKeysAllowed returns an error unless kctl itself may make this login at the source.
-func (g Input) CheckAWSKeysAllowed(plain dial.Settings) error {
+func (g Input) CheckAWSKeysAllowed(plain clientauth.Settings) error {
 	return g.projectFile.CheckAWSKeys(plain)
 }

@@ -11,7 +11,7 @@ import (
 )
 
 func TestMirrorStoresOnlyPermanentKeysFromNamedAWSProfile(t *testing.T) {
-	hostedtest.StartIAM(t).SetEnv(t)
+	managedkafka.StartIAM(t).SetEnv(t)
 	const key = "aws_access_key_id=A\naws_secret_access_key=S\n"
 	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", certstest.File(t, "[default]\n"+key+"[hour]\naws_session_token=T\n"+key))
 	for option, want := range map[string]string{
@@ -26,7 +26,7 @@ func TestMirrorStoresOnlyPermanentKeysFromNamedAWSProfile(t *testing.T) {
 			t.Errorf("%s: %s", option, got)
 		}
 	}
-	authSettings := dial.Settings{dial.Protocol: "SASL_SSL", dial.Mechanism: dial.IAM, dial.AWSProfile: "default"}
+	authSettings := clientauth.Settings{clientauth.Protocol: "SASL_SSL", clientauth.Mechanism: clientauth.IAM, clientauth.AWSProfile: "default"}
 	if err := (Input{projectFile: ".kctl.yaml"}).resolveAWSProfile(nil, authSettings); err == nil {
 		t.Error("a found file gets the profile's key")
 	}

@@ -14,7 +14,7 @@ import (
 
 // read returns the settings of a new mirror "old", and the warnings or the error.
 func read(text string) (settings map[string]string, messages string) {
-	s, _, stderr := testkit.Session(text, map[string]string{"PW": "canary"})
+	s, _, stderr := clitest.Session(text, map[string]string{"PW": "canary"})
 	g, err := ReadFile(s, "-", "old")
 	if err == nil {
 		settings, err = g.Settings(s)
@@ -126,7 +126,7 @@ func TestChangesKeepUnspecifiedStoredSettings(t *testing.T) {
 			"sasl.username": "", "sasl.password": "",
 		},
 	} {
-		s, _, _ := testkit.Session("", map[string]string{"PW": "new"})
+		s, _, _ := clitest.Session("", map[string]string{"PW": "new"})
 		g := New()
 		if err := g.Set(s, pair); err != nil {
 			t.Fatal(err)

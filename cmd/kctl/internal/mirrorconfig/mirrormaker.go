@@ -206,7 +206,7 @@ func (m *mirrorMaker) connection() []properties.Property {
 }
 
 func isConnection(name string) bool {
-	return dial.IsSetting(name) || strings.HasPrefix(name, providers.Setting)
+	return clientauth.IsSetting(name) || strings.HasPrefix(name, configprovider.Setting)
 }
 
 func (m *mirrorMaker) filters() ([]properties.Property, error) {

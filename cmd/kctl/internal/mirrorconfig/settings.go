@@ -28,7 +28,7 @@ func (g *Input) Set(s *ui.Session, pair string) error {
 	case slices.Contains(filterNames, name):
 		g.SetFilter(name, value)
 		return nil
-	case !dial.IsSetting(name) || !slices.Contains(admin.PropertyNames(), name):
+	case !clientauth.IsSetting(name) || !slices.Contains(admin.PropertyNames(), name):
 		return exit.Usagef("unknown mirror setting %s%s", key, exit.DidYouMean(key, settingNames()))
 	}
 	if file, ok := strings.CutPrefix(value, "@"); ok {
@@ -53,7 +53,7 @@ func (g *Input) SetFilter(name, patterns string) {
 }
 
 func settingNames() []string {
-	connection := slices.DeleteFunc(admin.PropertyNames(), func(n string) bool { return !dial.IsSetting(n) })
+	connection := slices.DeleteFunc(admin.PropertyNames(), func(n string) bool { return !clientauth.IsSetting(n) })
 	return append(connection, filterNames...)
 }
 
@@ -64,11 +64,11 @@ func (g *Input) UseProfile(s *ui.Session, name string) error {
 		return err
 	}
 	for key, value := range p.Properties {
-		if key = admin.PropertyName(key); dial.IsSetting(key) {
+		if key = admin.PropertyName(key); clientauth.IsSetting(key) {
 			g.Connection[key], g.origins[key] = value, []ui.Origin{ui.FromFile(p.File)}
 		}
 	}
-	g.Connection[dial.Bootstrap], g.ConnectionComplete, g.projectFile = strings.Join(p.Bootstrap, ","), true, p.Untrusted
+	g.Connection[clientauth.Bootstrap], g.ConnectionComplete, g.projectFile = strings.Join(p.Bootstrap, ","), true, p.Untrusted
 	return nil
 }
 
@@ -81,7 +81,7 @@ func (g *Input) BindDestination(s *ui.Session, c *cli.Context) error {
 
 // Settings returns all settings of a new mirror.
 func (g Input) Settings(s *ui.Session) (map[string]string, error) {
-	if len(dial.Seeds(g.Connection[dial.Bootstrap])) == 0 {
+	if len(clientauth.Seeds(g.Connection[clientauth.Bootstrap])) == 0 {
 		return nil, exit.Usagef("the source address is required; specify --from HOST:PORT, or set bootstrap.servers " +
 			"in a configuration file")
 	}
@@ -114,7 +114,7 @@ func (g Input) Changes(s *ui.Session, stored map[string]string) (map[string]stri
 		return nil, err
 	}
 	for name := range stored {
-		if dial.IsSetting(name) {
+		if clientauth.IsSetting(name) {
 			changes[name] = ""
 		}
 	}
@@ -125,22 +125,22 @@ func (g Input) Changes(s *ui.Session, stored map[string]string) (map[string]stri
 // supersededBy lists the client properties that are alternatives to a stored setting. The stored
 // setting would take precedence over them if it were kept.
 var supersededBy = map[string][]string{
-	dial.TrustedCAs: {"ssl.ca.location", "ssl.truststore.location"},
-	dial.Chain:      {"ssl.certificate.location", "ssl.keystore.location"},
-	dial.Username:   {"sasl.jaas.config"},
-	dial.ClientID:   {"sasl.jaas.config"},
+	clientauth.TrustedCAs: {"ssl.ca.location", "ssl.truststore.location"},
+	clientauth.Chain:      {"ssl.certificate.location", "ssl.keystore.location"},
+	clientauth.Username:   {"sasl.jaas.config"},
+	clientauth.ClientID:   {"sasl.jaas.config"},
 }
 
 // ConnectionSettings returns the settings for connecting to the source: those that the user has given, completed
 // by the mirror's stored settings. Brokers hide the stored secrets, so the user must give those
 // again.
-func (g Input) ConnectionSettings(s *ui.Session, stored map[string]string) (dial.Settings, error) {
+func (g Input) ConnectionSettings(s *ui.Session, stored map[string]string) (clientauth.Settings, error) {
 	isGiven := func(name string) bool { return g.Connection[name] != "" }
 	kept, hidden := map[string]string{}, []string(nil)
 	for _, name := range slices.Sorted(maps.Keys(stored)) {
 		switch {
-		case !dial.IsSetting(name), g.ConnectionComplete && name != dial.Bootstrap, slices.ContainsFunc(supersededBy[name], isGiven):
-		case dial.IsSecret(name):
+		case !clientauth.IsSetting(name), g.ConnectionComplete && name != clientauth.Bootstrap, slices.ContainsFunc(supersededBy[name], isGiven):
+		case clientauth.IsSecret(name):
 			hidden = append(hidden, name)
 		default:
 			kept[name] = stored[name]
@@ -155,34 +155,34 @@ func (g Input) ConnectionSettings(s *ui.Session, stored map[string]string) (dial
 	if err != nil {
 		return nil, err
 	}
-	if plain[dial.Mechanism] == "OAUTHBEARER" { // extensions and the issuer's TLS come only from JAAS or from here
+	if plain[clientauth.Mechanism] == "OAUTHBEARER" { // extensions and the issuer's TLS come only from JAAS or from here
 		for name, value := range kept {
 			_, given := g.Connection[name]
-			if strings.HasPrefix(name, dial.OAuthPrefix) && plain[name] == "" && !given {
+			if strings.HasPrefix(name, clientauth.OAuthPrefix) && plain[name] == "" && !given {
 				plain[name] = value
 			}
 		}
 	}
-	if plain[dial.Username] != "" && plain[dial.Password] == "" {
-		return nil, missingSecrets([]string{dial.Password})
+	if plain[clientauth.Username] != "" && plain[clientauth.Password] == "" {
+		return nil, missingSecrets([]string{clientauth.Password})
 	}
-	plain[dial.Bootstrap] = strings.Join(dial.Seeds(values[dial.Bootstrap]), ",")
+	plain[clientauth.Bootstrap] = strings.Join(clientauth.Seeds(values[clientauth.Bootstrap]), ",")
 	g.warnOfUnusedSecuritySettings(s, plain)
 	return plain, nil
 }
 
 // affectsAuthentication reports whether a property can supply a secret, or do away with the need for one.
 func affectsAuthentication(name string) bool {
-	return dial.IsSecret(name) || slices.Contains([]string{
-		dial.Protocol, "sasl.jaas.config", "ssl.key.location", "ssl.keystore.location",
+	return clientauth.IsSecret(name) || slices.Contains([]string{
+		clientauth.Protocol, "sasl.jaas.config", "ssl.key.location", "ssl.keystore.location",
 	}, name)
 }
 
 func missingSecrets(names []string) error {
-	example := dial.Password + "=@FILE"
-	if names[0] == dial.Key {
+	example := clientauth.Password + "=@FILE"
+	if names[0] == clientauth.Key {
 		example = "ssl.keystore.location=FILE"
-	} else if names[0] != dial.Password {
+	} else if names[0] != clientauth.Password {
 		example = names[0] + "=@FILE"
 	}
 	return &exit.Error{
@@ -194,7 +194,7 @@ func missingSecrets(names []string) error {
 	}
 }
 
-func (g Input) warnOfUnusedSecuritySettings(s *ui.Session, plain dial.Settings) {
+func (g Input) warnOfUnusedSecuritySettings(s *ui.Session, plain clientauth.Settings) {
 	withTLS, withSASL, _ := plain.UsesTLSAndSASL() // Plain has checked the protocol
 	for _, name := range slices.Sorted(maps.Keys(g.Connection)) {
 		unused := strings.HasPrefix(name, "sasl.") && !withSASL || strings.HasPrefix(name, "ssl.") && !withTLS

@@ -18,7 +18,7 @@ var droppableColumns = []string{
 }
 
 // uuidTail is the end of a member's id after the eight digits that tell members apart.
-var uuidTail = pattern.New(`(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
+var uuidTail = lazyregexp.New(`(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 
 // tableWidths returns the widths of a table and of its columns.
 func tableWidths(lines [][]string) (total int, widths []int) {

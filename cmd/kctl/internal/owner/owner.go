@@ -1,4 +1,4 @@
-// Package owner keeps a broker's directories usable after root has run a command in them.
+// Package fileowner keeps a broker's directories usable after root has run a command in them.
 //
 // A broker runs as a user of its own, and its repairs are typed with sudo. When such a command
 // ends, also with an error, each file that it has created gets the user and group of the directory
@@ -6,7 +6,7 @@
 //
 // The obvious way is to become the directory's owner first. But a command also reads what that user
 // may not: a password file, Kafka's logs, or the files of a broker that has always run as root.
-package owner
+package fileowner
 
 import (
 	"cmp"

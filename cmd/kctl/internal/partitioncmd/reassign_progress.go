@@ -17,7 +17,7 @@ func (m *reassigner) measure(ctx context.Context, reassignments []partitionops.P
 	if deadline, limited := ctx.Deadline(); limited && time.Until(deadline) < 3*partitionops.MinWindow {
 		return
 	}
-	if tick.Sleep(ctx.Done(), partitionops.MinWindow) {
+	if timeutil.Sleep(ctx.Done(), partitionops.MinWindow) {
 		m.progress = meter.Measure(ctx, m.Ops(), reassignments)
 	}
 }

@@ -36,7 +36,7 @@ func IsolationLevel(c *cli.Context, p *admin.Properties, byDefault kgo.Isolation
 func PollError(s *ui.Session, fetches kgo.Fetches) (first error) {
 	for _, e := range fetches.Errors() {
 		switch {
-		case transient.PollError(e.Err) || transient.MetadataError(e):
+		case retriable.PollError(e.Err) || retriable.MetadataError(e):
 			s.Warn("%s; continuing", exit.Text(e.Err))
 		case first == nil && !errors.Is(e.Err, context.DeadlineExceeded) && !errors.Is(e.Err, context.Canceled):
 			first = e.Err
@@ -48,8 +48,8 @@ func PollError(s *ui.Session, fetches kgo.Fetches) (first error) {
 	return first
 }
 
-func CommitStartOffsets(ctx context.Context, s *ui.Session, cl *kgo.Client, starts groupstart.Offsets, unresolved error) {
-	if err := errors.Join(unresolved, groupstart.Commit(ctx, cl, starts)); err != nil {
+func CommitStartOffsets(ctx context.Context, s *ui.Session, cl *kgo.Client, starts startoffsets.Offsets, unresolved error) {
+	if err := errors.Join(unresolved, startoffsets.Commit(ctx, cl, starts)); err != nil {
 		s.Warn("failed to commit the group's initial offsets: %s", exit.Text(err))
 	}
 }

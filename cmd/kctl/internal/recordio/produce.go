@@ -103,7 +103,7 @@ func autoCreate(ctx context.Context, l *admin.Client, topic string) ([]kmsg.Meta
 				return nil, exit.Wrap("topic "+topic, err)
 			}
 		}
-		if !tick.Sleep(ctx.Done(), 20*time.Millisecond) {
+		if !timeutil.Sleep(ctx.Done(), 20*time.Millisecond) {
 			return nil, ops.MissingTopic(topic)
 		}
 	}

@@ -84,14 +84,14 @@ func BatchLimit(ctx context.Context, l *admin.Client, topic string, otherwise in
 
 // RateLimiter keeps a producer's average rate, in records or in bytes.
 type RateLimiter struct {
-	limiter pace.Limiter
+	limiter ratelimit.Limiter
 	inBytes bool
 }
 
 // NewRateLimiter returns a pacer that starts with the first record. The zero rate is no limit.
 func NewRateLimiter(limit ops.Rate) *RateLimiter {
-	p := &RateLimiter{limiter: pace.Limiter{Burst: pace.UnlimitedBurst}, inBytes: limit.BytesPerSecond > 0}
-	p.limiter.SetRate(cmp.Or(limit.BytesPerSecond, limit.RecordsPerSecond, pace.Unlimited))
+	p := &RateLimiter{limiter: ratelimit.Limiter{Burst: ratelimit.UnlimitedBurst}, inBytes: limit.BytesPerSecond > 0}
+	p.limiter.SetRate(cmp.Or(limit.BytesPerSecond, limit.RecordsPerSecond, ratelimit.Unlimited))
 	return p
 }
 

@@ -13,7 +13,7 @@ import (
 // response; TestProduceReportsCauseOfRetries fails if an upgrade changes the line.
 type RetryLog struct{ last atomic.Pointer[error] }
 
-var retriedBatch = pattern.New(`retrying@[^(]*\(([A-Z_]+):`)
+var retriedBatch = lazyregexp.New(`retrying@[^(]*\(([A-Z_]+):`)
 
 // Level implements kgo.Logger.
 func (*RetryLog) Level() kgo.LogLevel { return kgo.LogLevelDebug }

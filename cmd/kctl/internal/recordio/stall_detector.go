@@ -68,7 +68,7 @@ func (w *stallDetector) poll(ctx context.Context, cl *kgo.Client) kgo.Fetches {
 			return fetches
 		}
 		// Each poll makes the client try again. The pause is short while other partitions deliver.
-		if !tick.Sleep(ctx.Done(), min(time.Since(w.lastRecordAt), pollTime)+time.Millisecond) {
+		if !timeutil.Sleep(ctx.Done(), min(time.Since(w.lastRecordAt), pollTime)+time.Millisecond) {
 			return nil
 		}
 	}
@@ -156,9 +156,9 @@ func (w *stallDetector) askLeader(ctx context.Context, stuck []ops.TopicPartitio
 	if !found || log.Leader < 0 {
 		return stuck[0], ""
 	}
-	report, _ := private.DescribeLogs.Call(ctx, ops.Optional(w.l.Kafka.Broker(int(log.Leader))), private.Empty{})
-	parts := []failing.Kind{failing.LostRecords, failing.ArchiveReads, failing.Reads}
-	kinds := []string{private.LogCorrupt, private.LogOpenFailed, private.LogAwaitsArchive}
+	report, _ := kctlmsg.DescribeLogs.Call(ctx, ops.Optional(w.l.Kafka.Broker(int(log.Leader))), kctlmsg.Empty{})
+	parts := []taskhealth.Kind{taskhealth.LostRecords, taskhealth.ArchiveReads, taskhealth.Reads}
+	kinds := []string{kctlmsg.LogCorrupt, kctlmsg.LogOpenFailed, kctlmsg.LogAwaitsArchive}
 	for _, tp := range stuck {
 		for _, l := range report.Logs {
 			if l.Topic == tp.Topic && l.Partition == tp.Partition && slices.Contains(kinds, l.Kind) {
@@ -166,7 +166,7 @@ func (w *stallDetector) askLeader(ctx context.Context, stuck []ops.TopicPartitio
 			}
 		}
 		for _, f := range report.Failing {
-			if f.Subject == tp.String() && slices.Contains(parts, failing.Kind(f.Part)) {
+			if f.Subject == tp.String() && slices.Contains(parts, taskhealth.Kind(f.Part)) {
 				return tp, f.Reason
 			}
 		}

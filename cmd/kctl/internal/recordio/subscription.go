@@ -119,7 +119,7 @@ func (r *subscriber) clientOptions() []kgo.Opt {
 	lost := func(_ context.Context, _ *kgo.Client, partitions map[string][]int32) { r.assign(partitions, false) }
 	opts = append(opts, kgo.ConsumerGroup(r.Group), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
 		kgo.OnPartitionsAssigned(gained), kgo.OnPartitionsRevoked(lost), kgo.OnPartitionsLost(lost))
-	return append(opts, groupstart.Hook(r.onStartOffsets)...)
+	return append(opts, startoffsets.Hook(r.onStartOffsets)...)
 }
 
 // findEnds records the end offsets and committed offsets if consumption is to stop at the end.
@@ -166,7 +166,7 @@ func (r *subscriber) assign(partitions map[string][]int32, have bool) {
 }
 
 // onStartOffsets runs after each assignment, before fetching begins.
-func (r *subscriber) onStartOffsets(ctx context.Context, cl *kgo.Client, starts groupstart.Offsets, err error) {
+func (r *subscriber) onStartOffsets(ctx context.Context, cl *kgo.Client, starts startoffsets.Offsets, err error) {
 	if r.Commit != CommitNone {
 		CommitStartOffsets(ctx, r.s, cl, starts, err)
 	}
@@ -195,7 +195,7 @@ func (r *subscriber) run(ctx context.Context) error {
 			return err
 		}
 		if r.Commit == CommitEvery && !fetches.Empty() && more {
-			if err := r.cl.CommitUncommittedOffsets(ctx); transient.CommitError(err) {
+			if err := r.cl.CommitUncommittedOffsets(ctx); retriable.CommitError(err) {
 				r.s.Warn("failed to commit offsets, so the group will receive the last records again: %s", exit.Text(err))
 			} else if err != nil {
 				return fmt.Errorf("failed to commit offsets: %w", err)

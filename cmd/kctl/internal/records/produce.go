@@ -1,5 +1,5 @@
-// Package records implements `kctl produce` and `kctl consume` with their record formats.
-package records
+// Package recordcmd implements `kctl produce` and `kctl consume` with their record formats.
+package recordcmd
 
 import (
 	"cmp"

@@ -1,4 +1,4 @@
-package records
+package recordcmd
 
 import (
 	"bufio"
@@ -30,10 +30,10 @@ var (
 	lineEnds = strings.NewReplacer(`\\`, `\\`, `\r\n`, "\n", "\r\n", "\n", `\n`, "\n", `\x0a`, "\n", `\x0A`, "\n")
 	// withoutLiterals hides the escapes that could be taken for the start of a verb.
 	withoutLiterals = strings.NewReplacer(`\\`, "_", "%%", "_")
-	regexpVerb      = pattern.New(`(?s)\{re\W.*?[^\w,]\}`)
-	binaryFormat    = pattern.New(`%[KVT]|%\w\{(big|little|byte)|\\x00`)
-	endlessFormat   = pattern.New(`%[kvt](\{\w*\})?$`)
-	onlyVerbs       = pattern.New(`^(%\w(\{[^}]*\})?)*$`)
+	regexpVerb      = lazyregexp.New(`(?s)\{re\W.*?[^\w,]\}`)
+	binaryFormat    = lazyregexp.New(`%[KVT]|%\w\{(big|little|byte)|\\x00`)
+	endlessFormat   = lazyregexp.New(`%[kvt](\{\w*\})?$`)
+	onlyVerbs       = lazyregexp.New(`^(%\w(\{[^}]*\})?)*$`)
 )
 
 // parseSource parses the input by a format. It accepts kcat's %s for the value too.

@@ -1,4 +1,4 @@
-package records
+package recordcmd
 
 import (
 	"context"
@@ -25,7 +25,7 @@ const (
 
 // searchPeriodically erases the keys of an input that stays open, until reading stops.
 func (w *produceRun) searchPeriodically(ctx context.Context, l *recordio.Producer, q produceOptions) {
-	for interval := minSearchInterval; tick.Sleep(q.reading.Done(), interval); {
+	for interval := minSearchInterval; timeutil.Sleep(q.reading.Done(), interval); {
 		w.sending.Lock()
 		began := time.Now()
 		w.erase(ctx, l, q)
@@ -46,7 +46,7 @@ func (w *produceRun) erase(ctx context.Context, l *recordio.Producer, q produceO
 	})
 	more, warnings, err := w.erasure.Search(ctx)
 	hint.Stop()
-	if f, ok := errors.AsType[*fault.Error](err); ok && f.Advice == "" {
+	if f, ok := errors.AsType[*operr.Error](err); ok && f.Advice == "" {
 		f.Advice = "fix the cause and run the command again, or use --find-keys=false to send tombstones unchecked"
 	}
 	if failure := w.writeTombstones(ctx, l, q, more); failure != nil {

@@ -16,7 +16,7 @@ import (
 // ownership is the state of the registry's topic after `kctl schema adopt` or `kctl schema
 // release`.
 type ownership struct {
-	private.RegistryTopic
+	kctlmsg.RegistryTopic
 	status string
 }
 
@@ -59,7 +59,7 @@ func ownershipAction(s *ui.Session, owned bool) cli.ActionFunc {
 		},
 		{Key: "status", Doc: "planned, done or unchanged", Value: func(o ownership) any { return o.status }},
 	}, func(s *ui.Session, c *cli.Context) (ownership, error) {
-		var t private.RegistryTopic
+		var t kctlmsg.RegistryTopic
 		status, err := withRegistry(s, c, func(_ context.Context, r registry) (string, error) {
 			var confirm ops.Step
 			if !r.external {

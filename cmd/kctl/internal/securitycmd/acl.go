@@ -217,32 +217,32 @@ func changeACLs(l *admin.Client, c *cli.Context, bindings []acl.Binding, create 
 	return rows, err
 }
 
-func decisionColumns() []output.Column[private.ACLDecision] {
+func decisionColumns() []output.Column[kctlmsg.ACLDecision] {
 	reasons := map[acl.Reason]string{
 		acl.SuperUser:    "the principal is in super.users",
 		acl.DefaultAllow: "the resource has no ACL, and allow.everyone.if.no.acl.found is true",
 		acl.DefaultDeny:  "no ACL allows it",
 		acl.NoAuthorizer: "authorizer.class.name is not set",
 	}
-	return []output.Column[private.ACLDecision]{
-		{Key: "allowed", Doc: "whether the operation is allowed", Value: func(d private.ACLDecision) any { return d.Allowed }},
+	return []output.Column[kctlmsg.ACLDecision]{
+		{Key: "allowed", Doc: "whether the operation is allowed", Value: func(d kctlmsg.ACLDecision) any { return d.Allowed }},
 		{
 			Key: "basis", Wide: true,
 			Doc:   "reason for the result: MatchingAcl, SuperUser, DefaultAllow, DefaultDeny or NoAuthorizer",
-			Value: func(d private.ACLDecision) any { return d.Basis },
+			Value: func(d kctlmsg.ACLDecision) any { return d.Basis },
 		},
 		{
 			Key: "rule", Doc: "the deciding ACL, or an explanation of the decision",
-			Value: func(d private.ACLDecision) any { return cmp.Or(d.ACL, reasons[acl.Reason(d.Basis)]) },
+			Value: func(d kctlmsg.ACLDecision) any { return cmp.Or(d.ACL, reasons[acl.Reason(d.Basis)]) },
 		},
 		{
 			Key: "group", Wide: true, Doc: "the user group that the deciding ACL applies to, if any",
-			Value: func(d private.ACLDecision) any { return d.Group },
+			Value: func(d kctlmsg.ACLDecision) any { return d.Group },
 		},
 	}
 }
 
-func parseAccessQuery(args []string) (q private.CheckACLRequest, err error) {
+func parseAccessQuery(args []string) (q kctlmsg.CheckACLRequest, err error) {
 	if len(args) == 5 && args[3] == "from" {
 		if _, err := netip.ParseAddr(args[4]); err != nil {
 			return q, exit.Usagef("%q is not an IP address", args[4])
@@ -268,7 +268,7 @@ func parseAccessQuery(args []string) (q private.CheckACLRequest, err error) {
 	return q, err
 }
 
-func aclCheck(s *ui.Session, c *cli.Context) ([]private.ACLDecision, error) {
+func aclCheck(s *ui.Session, c *cli.Context) ([]kctlmsg.ACLDecision, error) {
 	q, err := parseAccessQuery(c.Args().Slice())
 	if err != nil {
 		return nil, err
@@ -289,7 +289,7 @@ func aclCheck(s *ui.Session, c *cli.Context) ([]private.ACLDecision, error) {
 		return nil, err
 	}
 	defer closeClient()
-	d, err := private.CheckACL.Call(ctx, l.Kafka, q)
+	d, err := kctlmsg.CheckACL.Call(ctx, l.Kafka, q)
 	if err = cmp.Or(err, d.Err()); err != nil {
 		return nil, &exit.Error{ // not exit.Denied, which would read as the answer
 			Status: exit.Failed, Text: "cannot query the authorizer", Err: err,
@@ -305,5 +305,5 @@ func aclCheck(s *ui.Session, c *cli.Context) ([]private.ACLDecision, error) {
 		err = &exit.Error{Status: exit.Denied, Text: fmt.Sprintf("%s is not allowed to %s %s",
 			q.Principal, c.Args().Get(1), c.Args().Get(2))}
 	}
-	return []private.ACLDecision{d}, err
+	return []kctlmsg.ACLDecision{d}, err
 }

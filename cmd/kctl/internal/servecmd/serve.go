@@ -121,8 +121,8 @@ func serve(c *cli.Context, s *ui.Session) error {
 	return launch.RunBroker(c.Context, s, loaded, loaded.CompatImage)
 }
 
-func loadOptions(c *cli.Context) settings.Options {
-	o := settings.Options{
+func loadOptions(c *cli.Context) configload.Options {
+	o := configload.Options{
 		Flags: map[string]string{}, Sets: c.StringSlice("set"), Environ: os.Environ(), File: c.String("config"), Strict: c.Bool("strict-config"),
 	}
 	o.EmptyFileName = c.IsSet("config") && o.File == ""

@@ -1,5 +1,5 @@
-// Package testkit holds the fixtures that the tests of several kctl packages share.
-package testkit
+// Package clitest holds the fixtures that the tests of several kctl packages share.
+package clitest
 
 import (
 	"bufio"

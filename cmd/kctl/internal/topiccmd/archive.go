@@ -17,13 +17,13 @@ import (
 
 // archiveOf returns a topic's figures for tiering and backup, or nil if its settings turn on
 // neither. If the brokers do not report the figures, they are -1.
-func archiveOf(ctx context.Context, l *admin.Client, topic string, configs []ops.ConfigRow) *private.ArchivedTopic {
+func archiveOf(ctx context.Context, l *admin.Client, topic string, configs []ops.ConfigRow) *kctlmsg.ArchivedTopic {
 	on := func(key string) bool {
 		return slices.ContainsFunc(configs, func(r ops.ConfigRow) bool {
 			return r.Key == key && output.OrEmpty(r.Value) == "true"
 		})
 	}
-	t := private.ArchivedTopic{
+	t := kctlmsg.ArchivedTopic{
 		Tiered: on("remote.storage.enable"), Backup: on("karst.backup"),
 		ArchivedBytes: -1, LocalBytes: -1, LagBytes: -1, LagMs: -1,
 	}
@@ -36,7 +36,7 @@ func archiveOf(ctx context.Context, l *admin.Client, topic string, configs []ops
 	return &t
 }
 
-func printArchive(s *ui.Session, t *private.ArchivedTopic) {
+func printArchive(s *ui.Session, t *kctlmsg.ArchivedTopic) {
 	if t == nil {
 		return
 	}
@@ -71,7 +71,7 @@ func archiveColumn() output.Column[topicDetail] {
 	}
 }
 
-func uploadMembers(archivedBytes int64, u private.UploadStatus) output.Object {
+func uploadMembers(archivedBytes int64, u kctlmsg.UploadStatus) output.Object {
 	return output.Object{
 		{Key: "local_bytes", Value: output.NilIfUnknown(u.LocalBytes)},
 		{Key: "archived_bytes", Value: output.NilIfUnknown(archivedBytes)},
@@ -83,15 +83,15 @@ func uploadMembers(archivedBytes int64, u private.UploadStatus) output.Object {
 
 // archivedPartitionColumns returns the columns about the object store that extend the table of
 // partitions. t may be nil.
-func archivedPartitionColumns(t *private.ArchivedTopic) []output.Column[partitionDetail] {
+func archivedPartitionColumns(t *kctlmsg.ArchivedTopic) []output.Column[partitionDetail] {
 	if t == nil {
 		return nil
 	}
-	reported := map[int32]private.ArchivedPartition{}
+	reported := map[int32]kctlmsg.ArchivedPartition{}
 	for _, p := range t.Partitions {
 		reported[p.Partition] = p
 	}
-	column := func(head string, format func(int64) string, of func(private.ArchivedPartition) int64,
+	column := func(head string, format func(int64) string, of func(kctlmsg.ArchivedPartition) int64,
 	) output.Column[partitionDetail] {
 		return output.Column[partitionDetail]{Head: head, Right: true, Text: func(d partitionDetail) string {
 			if p, ok := reported[d.Partition]; ok {
@@ -102,8 +102,8 @@ func archivedPartitionColumns(t *private.ArchivedTopic) []output.Column[partitio
 	}
 	offset := func(n int64) string { return fmt.Sprint(n) }
 	return []output.Column[partitionDetail]{
-		column("LOCAL START", offset, func(p private.ArchivedPartition) int64 { return p.LocalStart }),
-		column("ARCHIVED", units.FormatSize, func(p private.ArchivedPartition) int64 { return p.ArchivedBytes }),
-		column("TO UPLOAD", units.FormatSize, func(p private.ArchivedPartition) int64 { return p.LagBytes }),
+		column("LOCAL START", offset, func(p kctlmsg.ArchivedPartition) int64 { return p.LocalStart }),
+		column("ARCHIVED", units.FormatSize, func(p kctlmsg.ArchivedPartition) int64 { return p.ArchivedBytes }),
+		column("TO UPLOAD", units.FormatSize, func(p kctlmsg.ArchivedPartition) int64 { return p.LagBytes }),
 	}
 }

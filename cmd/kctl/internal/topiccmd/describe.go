@@ -34,7 +34,7 @@ type topicDetail struct {
 	configsErr error // why the settings are unknown
 	partitions []partitionDetail
 	mirror     *mirrorops.ReadOnlyTopic
-	archive    *private.ArchivedTopic
+	archive    *kctlmsg.ArchivedTopic
 	clients    *topicClients
 	minISR     string // the effective min.insync.replicas; empty if unknown
 	retention  string // see retentionText
@@ -310,10 +310,10 @@ func (d topicDetail) configsMissing() string {
 	switch {
 	case d.configsErr == nil:
 		return ""
-	case fault.IsDenied(d.configsErr):
+	case operr.IsDenied(d.configsErr):
 		return "you do not have the DescribeConfigs permission on this topic"
 	}
-	return fault.Text(d.configsErr)
+	return operr.Text(d.configsErr)
 }
 
 // printConfigLines prints a line for each non-default setting.

@@ -26,7 +26,7 @@ func TestTruncatedPartitionListPrefersUnhealthyPartitions(t *testing.T) {
 }
 
 func TestUnreportedProducerAcksAreShownAsUnknown(t *testing.T) {
-	if got := producerText(private.ProducerStats{WroteAgoMs: 5}); !strings.HasSuffix(got, "acks=unknown") {
+	if got := producerText(kctlmsg.ProducerStats{WroteAgoMs: 5}); !strings.HasSuffix(got, "acks=unknown") {
 		t.Errorf("got %q", got)
 	}
 }

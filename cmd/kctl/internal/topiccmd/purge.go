@@ -56,7 +56,7 @@ func topicPurge(ctx context.Context, l *admin.Client, c *cli.Context) ([]change,
 // deleted topics. The name of an existing topic stands only for that topic, so that removing one
 // that a producer has created again does not erase the original.
 func chosenDeleted(l *admin.Client, c *cli.Context, cluster *archiveops.Client, absent []string,
-) (deleted []private.DeletedTopic, missing []string, _ error) {
+) (deleted []kctlmsg.DeletedTopic, missing []string, _ error) {
 	list, err := matchingDeleted(c, cluster)
 	if err != nil || c.String("regex") != "" {
 		var named []kmsg.MetadataResponseTopic
@@ -73,8 +73,8 @@ func chosenDeleted(l *admin.Client, c *cli.Context, cluster *archiveops.Client, 
 		}
 	}
 	if len(missing) > 0 && len(list.Unresponsive) > 0 {
-		return nil, nil, &fault.Error{
-			Kind: fault.Precondition,
+		return nil, nil, &operr.Error{
+			Kind: operr.Precondition,
 			Text: "cannot determine whether " + missing[0] + " is retained: " + strings.Join(list.Unresponsive, "; "),
 		}
 	}
@@ -87,7 +87,7 @@ func chosenDeleted(l *admin.Client, c *cli.Context, cluster *archiveops.Client, 
 	return deleted, missing, nil
 }
 
-func purgeRows(deleted []private.DeletedTopic) (rows []change) {
+func purgeRows(deleted []kctlmsg.DeletedTopic) (rows []change) {
 	for _, t := range deleted {
 		details := output.Object{{Key: "partitions", Value: t.Partitions}, {Key: "size_bytes", Value: t.Bytes}}
 		rows = append(rows, change{topic: t.Name, details: details})

@@ -50,8 +50,8 @@ func topicUndeleteCommand(s *ui.Session) *cli.Command {
 }
 
 type undeleteResult struct {
-	private.RestoredTopic
-	from          private.TopicRef
+	kctlmsg.RestoredTopic
+	from          kctlmsg.TopicRef
 	groups, notes []string
 	status        string
 }
@@ -162,8 +162,8 @@ func undeleteOne(s *ui.Session, c *cli.Context, cluster *archiveops.Client, name
 	return row, err
 }
 
-func deletedColumns(now func() time.Time) []output.Column[private.DeletedTopic] {
-	type topic = private.DeletedTopic
+func deletedColumns(now func() time.Time) []output.Column[kctlmsg.DeletedTopic] {
+	type topic = kctlmsg.DeletedTopic
 	return []output.Column[topic]{
 		{Key: "name", Doc: "the topic", Value: func(t topic) any { return t.Name }},
 		{Key: "id", Doc: "the topic id", Value: func(t topic) any { return t.ID }},
@@ -192,11 +192,11 @@ func deletedColumns(now func() time.Time) []output.Column[private.DeletedTopic] 
 }
 
 // listDeleted is `topic list --deleted`.
-func listDeleted(s *ui.Session, c *cli.Context) ([]private.DeletedTopic, error) {
+func listDeleted(s *ui.Session, c *cli.Context) ([]kctlmsg.DeletedTopic, error) {
 	if c.Bool("internal") {
 		return nil, exit.Usagef("--deleted and --internal cannot be used together")
 	}
-	return withArchiveClient(s, c, func(cluster *archiveops.Client) ([]private.DeletedTopic, error) {
+	return withArchiveClient(s, c, func(cluster *archiveops.Client) ([]kctlmsg.DeletedTopic, error) {
 		list, err := matchingDeleted(c, cluster)
 		if len(list.Unresponsive) > 0 {
 			s.Warn("the list may be incomplete: %s", strings.Join(list.Unresponsive, "; "))
@@ -206,12 +206,12 @@ func listDeleted(s *ui.Session, c *cli.Context) ([]private.DeletedTopic, error) 
 }
 
 // matchingDeleted returns the deleted topics that the arguments and --regex select.
-func matchingDeleted(c *cli.Context, cluster *archiveops.Client) (private.DeletedTopics, error) {
+func matchingDeleted(c *cli.Context, cluster *archiveops.Client) (kctlmsg.DeletedTopics, error) {
 	re, err := regexp.Compile(c.String("regex"))
 	if err != nil {
-		return private.DeletedTopics{}, exit.Usagef("--regex: %s", err)
+		return kctlmsg.DeletedTopics{}, exit.Usagef("--regex: %s", err)
 	}
 	list, err := cluster.ListDeleted(c.Context, c.Args().Slice()...)
-	list.Topics = slices.DeleteFunc(list.Topics, func(t private.DeletedTopic) bool { return !re.MatchString(t.Name) })
+	list.Topics = slices.DeleteFunc(list.Topics, func(t kctlmsg.DeletedTopic) bool { return !re.MatchString(t.Name) })
 	return list, err
 }

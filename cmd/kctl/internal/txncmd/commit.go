@@ -114,7 +114,7 @@ func (m marker) write(ctx context.Context, l *admin.Client, p txnops.Producer) e
 	if err != nil {
 		return err
 	}
-	err = fault.ErrNoResult
+	err = operr.ErrNoResult
 	written.EachPartition(func(r kadm.TxnMarkersPartitionResponse) { err = r.Err })
 	return err
 }

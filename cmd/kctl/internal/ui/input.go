@@ -92,13 +92,13 @@ func (s *Session) ReadProperties(file string) (map[string]string, error) {
 // the time as it has understood it.
 func (s *Session) ParsePastTime(c *cli.Context, flag string) (time.Time, error) {
 	text, now := c.String(flag), s.Now()
-	t, err := timetext.PastTime(text, now)
+	t, err := timeparse.PastTime(text, now)
 	if err != nil {
 		return t, exit.Usagef("--%s: %s", flag, err)
 	}
 	s.Info("--%s is %s (%s)", flag, units.FormatTimestamp(t.UnixMilli()), units.FormatAgo(t, now))
-	if timetext.MayBeSecondsOrYear(text) {
-		s.Warn(timetext.WrongUnitWarning, text)
+	if timeparse.MayBeSecondsOrYear(text) {
+		s.Warn(timeparse.WrongUnitWarning, text)
 	}
 	return t, nil
 }

@@ -21,42 +21,42 @@ var kafkaOutputs = []struct {
 	tool, keep string
 }{
 	{
-		pattern.New(`(?m)^\s*Proposed partition reassignment configuration`), "kafka-reassign-partitions --generate",
+		lazyregexp.New(`(?m)^\s*Proposed partition reassignment configuration`), "kafka-reassign-partitions --generate",
 		`keep only the JSON below "Proposed partition reassignment configuration"; the JSON below "Current" is for rolling back`,
 	},
 	{
-		pattern.New(`(?m)^\s*(Current partition replica assignment|Save this to use as the --reassignment-json-file)`),
+		lazyregexp.New(`(?m)^\s*(Current partition replica assignment|Save this to use as the --reassignment-json-file)`),
 		"kafka-reassign-partitions", "the JSON in this output is the previous replica assignment; to roll back to " +
 			"it, remove everything except the JSON from the file",
 	},
 	{
-		pattern.New(`(?m)^\s*(Status of partition reassignment|Current partition reassignments|No partition reassignments)`),
+		lazyregexp.New(`(?m)^\s*(Status of partition reassignment|Current partition reassignments|No partition reassignments)`),
 		"kafka-reassign-partitions --verify or --list", "it does not contain a reassignment plan; create one with --generate",
 	},
 	{
-		pattern.New(`(?m)^\s*Querying brokers for log directories`), "kafka-log-dirs",
+		lazyregexp.New(`(?m)^\s*Querying brokers for log directories`), "kafka-log-dirs",
 		"it does not contain a reassignment plan; create one with kafka-reassign-partitions --generate",
 	},
 	{
-		pattern.New(`(?m)^\s*Topic: ?\S+\s+(TopicId|Partition)`), "kafka-topics --describe",
+		lazyregexp.New(`(?m)^\s*Topic: ?\S+\s+(TopicId|Partition)`), "kafka-topics --describe",
 		"it does not contain a reassignment plan; create one with kafka-reassign-partitions --generate",
 	},
 	{
-		pattern.New(`(?m)^\s*Executing records delete operation`), "kafka-delete-records",
+		lazyregexp.New(`(?m)^\s*Executing records delete operation`), "kafka-delete-records",
 		"the output cannot be used as input; use the JSON file that was passed to kafka-delete-records",
 	},
 	{
-		pattern.New(`(?m)^\s*GROUP +TOPIC +PARTITION +`), "kafka-consumer-groups",
+		lazyregexp.New(`(?m)^\s*GROUP +TOPIC +PARTITION +`), "kafka-consumer-groups",
 		"this table cannot be imported; to export offsets in the format that --from-file expects, run " +
 			"kafka-consumer-groups with --reset-offsets --to-current --dry-run --export",
 	},
 	{
-		pattern.New(`\A(\s*[\w.-]+:\d+:-?\d*\s*\n)*\s*[\w.-]+:\d+:-?\d*\s*\z`), "kafka-get-offsets",
+		lazyregexp.New(`\A(\s*[\w.-]+:\d+:-?\d*\s*\n)*\s*[\w.-]+:\d+:-?\d*\s*\z`), "kafka-get-offsets",
 		`convert its lines to TOPIC,PARTITION,OFFSET to set a group's offsets, ` +
 			`or to {"partitions":[{"topic":"T","partition":0,"offset":1}]} to delete records`,
 	},
 	{
-		pattern.New(`(?m)^\s*(\[\d{4}-[^]]*\] (WARN|INFO|ERROR)|SLF4J|WARN(ING)?:|Warning:|Picked up \w+_OPTIONS)`),
+		lazyregexp.New(`(?m)^\s*(\[\d{4}-[^]]*\] (WARN|INFO|ERROR)|SLF4J|WARN(ING)?:|Warning:|Picked up \w+_OPTIONS)`),
 		"a Kafka tool, including log messages", "remove the log messages from the file",
 	},
 }

@@ -51,7 +51,7 @@ type Session struct {
 	// cause of a timeout, and a longer --timeout or another address would not help.
 	NoController atomic.Bool
 	// Owners is told of each directory of a broker before the command writes there.
-	Owners owner.Tracker
+	Owners fileowner.Tracker
 }
 
 // NewSession returns the session of this process.

@@ -182,9 +182,9 @@ func PrintItems(s *Session, items []string) {
 
 var (
 	// adviceWord is a word of a sentence, in which a command in backquotes counts as one.
-	adviceWord = pattern.New("(`[^`]*`|[^ ])+")
+	adviceWord = lazyregexp.New("(`[^`]*`|[^ ])+")
 	// shellWord matches one word of a shell command, including spaces between quotes.
-	shellWord = pattern.New(`(\\.|'[^']*'|[^ ])+`)
+	shellWord = lazyregexp.New(`(\\.|'[^']*'|[^ ])+`)
 )
 
 // WrapAdvice is Wrap for advice with commands that people paste. Half a command may have another

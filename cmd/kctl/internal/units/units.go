@@ -20,27 +20,27 @@ func ParseSize(s string) (int64, error) {
 	return n, nil
 }
 
-// ParseDuration is timetext.Duration with a usage error.
+// ParseDuration is timeparse.Duration with a usage error.
 func ParseDuration(s string) (time.Duration, error) {
-	d, err := timetext.Duration(s)
+	d, err := timeparse.Duration(s)
 	if err != nil {
 		return 0, exit.Usagef("%s", err)
 	}
 	return d, nil
 }
 
-// ParseISODuration is timetext.ISODuration with a usage error.
+// ParseISODuration is timeparse.ISODuration with a usage error.
 func ParseISODuration(s string) (time.Duration, error) {
-	d, err := timetext.ISODuration(s)
+	d, err := timeparse.ISODuration(s)
 	if err != nil {
 		return 0, exit.Usagef("%s", err)
 	}
 	return d, nil
 }
 
-// ParseTime is timetext.Time with a usage error.
+// ParseTime is timeparse.Time with a usage error.
 func ParseTime(s string, now time.Time) (time.Time, error) {
-	t, err := timetext.Time(s, now)
+	t, err := timeparse.Time(s, now)
 	if err != nil {
 		return time.Time{}, exit.Usagef("%s", err)
 	}

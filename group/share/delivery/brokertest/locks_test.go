@@ -22,7 +22,7 @@ func TestFetchDoesNotWaitForItsMembersOwnAcknowledgements(t *testing.T) {
 		defer close(responded)
 		s.fetch(1, time.Hour)
 	}()
-	testkit.Eventually(t, "the fetch is answered", func() bool { return !tick.Sleep(responded, time.Millisecond) })
+	testkit.Eventually(t, "the fetch is answered", func() bool { return !timeutil.Sleep(responded, time.Millisecond) })
 	r.want(s.ack(99, kgo.AckAccept), 0) // its lock has not expired meanwhile
 }
 

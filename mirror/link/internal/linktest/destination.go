@@ -1,4 +1,4 @@
-package linktest
+package mirrortest
 
 import (
 	"context"
@@ -47,13 +47,13 @@ func SetParallelism() {
 type Destination struct {
 	Config   *config.Broker
 	Logger   *slog.Logger
-	Failures *failing.Tracker
+	Failures *taskhealth.Tracker
 	Quorum   *quorum.Quorum
 	Cluster  *cluster.Cluster
 	Replicas *replica.Set
 	Groups   *coordinator.Coordinator
 	Fetchers *fetcher.Set
-	MetaSync *extras.Service
+	MetaSync *metasync.Service
 
 	t testing.TB
 }
@@ -66,7 +66,7 @@ func NewDestination(t testing.TB, settings map[string]string) *Destination {
 		"mirror.metadata.refresh.interval.ms": "50", "group.initial.rebalance.delay.ms": "0",
 	}
 	maps.Copy(static, settings)
-	d := &Destination{t: t, Logger: slog.New(slog.DiscardHandler), Failures: failing.NewTracker()}
+	d := &Destination{t: t, Logger: slog.New(slog.DiscardHandler), Failures: taskhealth.NewTracker()}
 	var err error
 	d.Config, _, err = config.ParseBroker(static)
 	d.must(err)
@@ -114,7 +114,7 @@ func (d *Destination) build(dirs *storage.Dirs, static map[string]string) {
 		Self: BrokerID, Replicas: d.Replicas, Subscribe: subscribe, Propose: propose, Wall: time.Now, Cutoff: CutoffWithoutDowntime,
 		Memory: memory.NewPool("mirror", 64<<20), Logger: d.Logger, Failures: d.Failures,
 	})
-	d.MetaSync = extras.New(extras.Options{
+	d.MetaSync = metasync.New(metasync.Options{
 		ID: BrokerID, Image: d.Quorum.Image, Propose: propose, Wall: time.Now, Replicas: d.Replicas, Groups: d.Groups,
 		EnsureTopic: func() {}, Retention: d.Config.Groups.Retention, Authorization: config.Authorization{Enabled: true},
 		HasUser: func(string) bool { return false }, View: d.Cluster.View,

@@ -1,6 +1,6 @@
-// Package linktest has the two sides of a mirror for the tests of the packages under mirror/link: a
+// Package mirrortest has the two sides of a mirror for the tests of the packages under mirror/link: a
 // scripted Source, and a Destination with just the parts of a broker that a mirror needs.
-package linktest
+package mirrortest
 
 import (
 	"encoding/binary"
