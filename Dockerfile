@@ -12,7 +12,7 @@ ARG DATE=unknown
 # A higher GOGC makes the compiler faster, at the cost of more memory.
 RUN CGO_ENABLED=0 GOGC=800 go build -trimpath -gcflags=all=-dwarf=false \
       -ldflags "-s -w -X main.version=$VERSION -X main.commit=$COMMIT -X main.date=$DATE" -o /out/kctl ./cmd/kctl
-RUN mkdir /out/licenses && cp LICENSE schema/proto/NOTICE /out/licenses && \
+RUN mkdir /out/licenses && cp LICENSE internal/schema/proto/NOTICE /out/licenses && \
       scripts/licenses.sh /out/kctl >/out/licenses/THIRD_PARTY_LICENSES
 # A new named volume takes its owner from the image's directory, so the data paths of other Kafka images exist too.
 WORKDIR /out/dirs

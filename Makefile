@@ -51,14 +51,14 @@ dist: build ## build a release for PLATFORMS in DIST: archives, .deb, .rpm, SBOM
 	@LDFLAGS='$(LDFLAGS)' PLATFORMS='$(PLATFORMS)' DIST='$(DIST)' IMAGE='$(IMAGE)' scripts/dist.sh
 
 # `make lint` vets.
-TALLY = KCTL="$(CURDIR)/bin/kctl" go run ./test/tally -vet=off -timeout 30m
+TALLY = KCTL="$(CURDIR)/bin/kctl" go run ./test/internal/tally -vet=off -timeout 30m
 PACKAGES = $(subst $(shell go list -m),.,$(shell go list ./...))
 # with-files-that,REGEXP,FILES are the packages in which one of these files has a match.
 with-files-that = $(sort $(patsubst %/,%,$(dir $(shell grep -lE '$(1)' $(wildcard $(PACKAGES:=/$(2)))))))
 with-tests-that = $(call with-files-that,$(1),*_test.go)
 # Some slow tests of these packages measure time, so they run one package at a time.
-BROKERS = ./test/advice ./test/background ./test/chaos ./test/crash ./test/disks ./test/powercut ./test/process
-SLOW = $(filter-out $(BROKERS) ./test/life,$(call with-tests-that,testkit.Slow|testing.Short))
+BROKERS = ./test/e2e/doctorfixes ./test/e2e/taskfailures ./test/chaos ./test/chaos/crash ./test/chaos/diskrollback ./test/integration/powerloss ./test/e2e/process
+SLOW = $(filter-out $(BROKERS) ./test/soak,$(call with-tests-that,testkit.Slow|testing.Short))
 
 test: build ## run the quick tests of every package; requires only Go and make
 	@echo "compiling and running the quick tests: a few minutes the first time" >&2
@@ -87,8 +87,8 @@ lint: ## run vet, staticcheck and errcheck, and check formatting, dead code and 
 vet:
 	go vet ./...
 vet-tagged:
-	go vet -tags ostest,consoleload,compare,zones,virtualclock ./test/process ./test/chaos ./test/compare ./test/zones \
-		./test/stories ./test/scale ./test/internal/rig
+	go vet -tags ostest,consoleload,compare,zones,virtualclock ./test/e2e/process ./test/chaos ./test/bench/compare ./test/chaos/zones \
+		./test/scenario ./test/bench/scale ./test/internal/testcluster
 gofumpt:
 	@out=$$($(TOOL) gofumpt -l $$(git ls-files '*.go' | grep -v '\.pb\.go$$')) && test -z "$$out" || { echo "gofumpt: $$out"; exit 1; }
 staticcheck:
@@ -116,10 +116,10 @@ COSTLY = ./cmd/kctl ./storage ./storage/commitlog ./protocol/batch
 # or call what starts them. What starts them takes a context, a socket, a client or a whole broker.
 STARTS = (^|[{;])[[:space:]]*go |\.(AfterFunc|Parallel|Context)|SlowParallel|testkit\.Run
 CONCURRENT = $(call with-files-that,$(STARTS)|"(sync|net|unsafe)["/]|/(kgo|karsttest|tasks|synctest)",*.go)
-CLUSTERS = ./test/mirror ./test/archive ./test/schemas
-# Tests of whole processes would run a binary that is built without it, and internal/tidy only reads
+CLUSTERS = ./test/integration/mirror ./test/integration/archive ./test/integration/schemas
+# Tests of whole processes would run a binary that is built without it, and test/lint only reads
 # the source.
-RACED = $(CLUSTERS) $(filter-out ./test/% ./internal/tidy $(COSTLY),$(CONCURRENT))
+RACED = $(CLUSTERS) $(filter-out ./test/% ./test/lint $(COSTLY),$(CONCURRENT))
 # Without inlining, Karst's packages compile in a fifth less time. These quick tests count
 # allocations that only inlining avoids, so they are left to `make test`.
 NEED_INLINING = DoesNotAllocate|TestABatchParsesEachSchemaOnce
@@ -162,11 +162,11 @@ VIRTUAL_CLOCK = -tags virtualclock -ldflags='-w -checklinkname=0' -vet=off -coun
 
 stories: ## run scenario tests in virtual time: MONTHS months of normal operation and FAULTS fault scenarios; SEED=n prints one of each
 	@GOGC=400 go test $(VIRTUAL_CLOCK) -timeout 85m $(if $(SEED),-v) \
-		./test/stories -first=$(or $(SEED),$(FIRST),1) -months=$(MONTHS) -faults=$(FAULTS) $(FLAGS)
+		./test/scenario -first=$(or $(SEED),$(FIRST),1) -months=$(MONTHS) -faults=$(FAULTS) $(FLAGS)
 
 groupsim: ## simulate consumer, share and streams groups with SEEDS seeds
-	go test -count=1 -timeout 50m -run TestSimulation ./group/consumer ./group/share -args -seeds=$(SEEDS)
-	SIM_SEEDS=$(SEEDS) go test -count=1 -timeout 50m -run TestSimulation ./group/streams
+	go test -count=1 -timeout 50m -run TestSimulation ./internal/group/consumer ./internal/group/share -args -seeds=$(SEEDS)
+	SIM_SEEDS=$(SEEDS) go test -count=1 -timeout 50m -run TestSimulation ./internal/group/streams
 
 mutants: ## run the mutation tests: each injected bug must make a test fail
 	@go run ./test/mutants
@@ -182,26 +182,26 @@ powercuts: ## repeatedly simulate power loss on an in-memory disk
 blackouts: build ## cut the power of one and three brokers CUTS times, and during an upgrade; FIRST=n selects other seeds; requires root
 	@rm -rf build/blackouts && mkdir -p build/blackouts
 	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -timeout 60m -v -parallel 3 -artifacts -outputdir $(CURDIR)/build/blackouts \
-		-run 'PowerLoss|Upgrade' ./test/crash -cuts=$(or $(CUTS),100) -first=$(or $(FIRST),1)
+		-run 'PowerLoss|Upgrade' ./test/chaos/crash -cuts=$(or $(CUTS),100) -first=$(or $(FIRST),1)
 
 kills: build ## repeatedly kill -9 brokers under load
-	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -timeout 20m -v -run TestKill ./test/crash -args -rounds=50
+	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -timeout 20m -v -run TestKill ./test/chaos/crash -args -rounds=50
 
 # The brokers' logs of the last run stay in build/disks.
 disks: SEEDS = 100
 disks: $(if $(KCTL),,build) ## test restores from older disks with SEEDS seeds; SEED=n repeats one, KCTL=path tests that binary
 	@rm -rf build/disks && mkdir -p build/disks
 	@KCTL=$(abspath $(or $(KCTL),bin/kctl)) go test -count=1 -timeout 60m -v -parallel 5 -artifacts \
-		-outputdir $(CURDIR)/build/disks ./test/disks -first=$(or $(SEED),$(FIRST),1) -seeds=$(if $(SEED),1,$(SEEDS))
+		-outputdir $(CURDIR)/build/disks ./test/chaos/diskrollback -first=$(or $(SEED),$(FIRST),1) -seeds=$(if $(SEED),1,$(SEEDS))
 
 crowd: build ## run an exactly-once application next to one whose transactional IDs and producers are evicted early
-	KCTL=$(CURDIR)/bin/kctl go test -count=1 -timeout 40m -v -run BesideACrowd ./test/background -idle
+	KCTL=$(CURDIR)/bin/kctl go test -count=1 -timeout 40m -v -run BesideACrowd ./test/e2e/taskfailures -idle
 
 REQUIRE ?= full
 TIME ?= $(if $(filter full,$(REQUIRE)),10m,0s)
 # The story and the brokers' logs of the last run stay in build/life.
 LIFE = rm -rf build/life && mkdir -p build/life && KCTL=$(abspath $(or $(KCTL),bin/kctl)) \
-	go test -count=1 -timeout 0 -v -artifacts -outputdir $(CURDIR)/build/life ./test/life -seed=$(or $(SEED),0)
+	go test -count=1 -timeout 0 -v -artifacts -outputdir $(CURDIR)/build/life ./test/soak -seed=$(or $(SEED),0)
 
 # REQUIRE=short requires less; it can also name steps and faults, with commas.
 life: $(if $(KCTL),,build) ## run the soak test with injected faults for at least TIME; SEED=n repeats a scenario, KCTL=path tests that binary
@@ -217,7 +217,7 @@ wronglife: build ## check that the soak test detects each deliberately faulty va
 zones: $(if $(KCTL),,build) ## inject faults across three availability zones; RUN=Karst/nine/mtu selects cases, KCTL=path tests that binary
 	@rm -rf build/zones && mkdir -p build/zones
 	@KCTL=$(abspath $(or $(KCTL),bin/kctl)) go test -tags zones -count=1 -timeout 85m -v -run '$(RUN)' -parallel 64 \
-		-artifacts -outputdir $(CURDIR)/build/zones ./test/zones $(FLAGS)
+		-artifacts -outputdir $(CURDIR)/build/zones ./test/chaos/zones $(FLAGS)
 
 zonespage: ## run `make zones` with Kafka and client libraries too, and update docs/performance.md
 	@scripts/zones.sh $(MAKE) zones FLAGS='-page $(CURDIR)/docs/performance.md $(FLAGS)'
@@ -232,30 +232,30 @@ netchaos: build ## inject network partitions for the duration CHAOS; requires ro
 	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -v -timeout 60m -tags ostest -run TestOS ./test/chaos -args -rounds=$(ROUNDS) -duration=$(CHAOS)
 
 clustertest: build ## test multi-process clusters with many rounds of kill -9, SIGSTOP, restarts and reassignments
-	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -timeout 60m -v -run 'TestOneCluster|TestKillOfEveryRole|TestStoppedBroker|TestRolling|TestClusterScript' ./test/process -args -rounds=20
+	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -timeout 60m -v -run 'TestOneCluster|TestKillOfEveryRole|TestStoppedBroker|TestRolling|TestClusterScript' ./test/e2e/process -args -rounds=20
 
 GROUPS ?= 200
 MEMBERS ?= 5
 STEADY ?= 60s
 
 groupload: build ## check that GROUPS groups of MEMBERS real clients on three brokers remain stable for STEADY
-	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -timeout 60m -v -run TestManyGroupsStayStable ./test/process -args -groups=$(GROUPS) -members=$(MEMBERS) -steady=$(STEADY)
+	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -timeout 60m -v -run TestManyGroupsStayStable ./test/e2e/process -args -groups=$(GROUPS) -members=$(MEMBERS) -steady=$(STEADY)
 
 memoryload: build ## check that 1,000 slow and greedy clients, mixed and by kind, are served within 512 MiB and 100 ms; requires an idle machine
-	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -timeout 30m -v -run TestMemoryLimitHolds ./test/process -args -crowd=1000 -crowd-kinds -crowd-latency=100ms
+	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -timeout 30m -v -run TestMemoryLimitHolds ./test/e2e/process -args -crowd=1000 -crowd-kinds -crowd-latency=100ms
 
 consoleload: build ## measure console pages and idle CPU with 40,000 partitions and 10,000 groups on three brokers; requires an idle machine
-	KCTL="$(CURDIR)/bin/kctl" go test -tags consoleload -count=1 -timeout 30m -v -run TestConsoleOfALargeCluster ./test/process
+	KCTL="$(CURDIR)/bin/kctl" go test -tags consoleload -count=1 -timeout 30m -v -run TestConsoleOfALargeCluster ./test/e2e/process
 
 # It fails on a regression against the last release, or against EARLIER=path/to/kctl; EARLIER=none leaves that out.
 # FLAGS go to the tests: FLAGS='-run Release/one/everyday'.
 compare: build ## benchmark Karst against Apache Kafka and update docs/performance.md; requires root, an idle machine and 35 GB of disk
 	KCTL="$(CURDIR)/bin/kctl" scripts/compare.sh -page $(CURDIR)/docs/performance.md \
 		-earlier '$(if $(filter none,$(EARLIER)),none,$(abspath $(EARLIER)))' $(FLAGS)
-	$(if $(FLAGS),,go test -count=1 -v -run TestCutoverOfAThousandPartitions ./test/mirror -args -timed)
+	$(if $(FLAGS),,go test -count=1 -v -run TestCutoverOfAThousandPartitions ./test/integration/mirror -args -timed)
 
 ostest: ## test full disks, failing syncs, file descriptor limits and system calls; requires root and strace
-	go test -count=1 -timeout 20m -tags ostest -run TestOS ./test/process
+	go test -count=1 -timeout 20m -tags ostest -run TestOS ./test/e2e/process
 
 bench: ## run the Go benchmarks
 	go test -run '^$$' -bench . -benchmem ./...
@@ -263,7 +263,7 @@ bench: ## run the Go benchmarks
 # 99 brokers keep about 7 GB of heap in use, so the default GC target would need twice as much.
 # Their metadata logs are real files, so the run is faster with TMPDIR on a file system in memory.
 scale: ## the cost per broker with 12, 48 and 99 brokers (SIZES=12,24 picks others), and every BenchmarkScale
-	@GOMEMLIMIT=10GiB go test $(VIRTUAL_CLOCK) -timeout 85m -v ./test/scale $(if $(SIZES),-brokers=$(SIZES)) $(FLAGS)
+	@GOMEMLIMIT=10GiB go test $(VIRTUAL_CLOCK) -timeout 85m -v ./test/bench/scale $(if $(SIZES),-brokers=$(SIZES)) $(FLAGS)
 	@go test -run '^$$' -bench '^BenchmarkScale' -benchmem -timeout 60m $(call with-tests-that,^func BenchmarkScale)
 
 interop: clients packagingtest

@@ -18,8 +18,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/karstlog/karst/node"
-	"github.com/karstlog/karst/node/settings"
+	"github.com/karstlog/karst/internal/node"
+	"github.com/karstlog/karst/internal/node/configload"
 )
 
 // Config configures a broker. The zero Config keeps its data in ./karst-data and listens on 127.0.0.1:9092.

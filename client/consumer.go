@@ -12,9 +12,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/karstlog/karst/internal/groupstart"
-	"github.com/karstlog/karst/internal/tick"
-	"github.com/karstlog/karst/internal/transient"
+	"github.com/karstlog/karst/internal/util/retriable"
+	"github.com/karstlog/karst/internal/util/startoffsets"
+	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
 var (

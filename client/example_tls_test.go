@@ -13,7 +13,7 @@ import (
 
 	"github.com/karstlog/karst"
 	"github.com/karstlog/karst/client"
-	"github.com/karstlog/karst/security/certs/certstest"
+	"github.com/karstlog/karst/internal/security/certs/certstest"
 )
 
 // This example connects to a SASL_SSL listener. An application would take the address, the CA

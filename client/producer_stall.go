@@ -12,7 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
 // stallWatch finds out why a producer's records are not acknowledged, because franz-go fails a

@@ -15,9 +15,9 @@ import (
 
 	"github.com/karstlog/karst"
 	"github.com/karstlog/karst/client"
+	"github.com/karstlog/karst/internal/security/certs/certstest"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
-	"github.com/karstlog/karst/security/certs/certstest"
 )
 
 // closingProxy returns a dialer whose first connections are closed at their first request, as by a

@@ -9,9 +9,9 @@ import (
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/planner"
+	"github.com/karstlog/karst/cluster/placement"
 	"github.com/karstlog/karst/cluster/quorum"
-	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 // Reassign begins or cancels reassignments of partitions. Each one succeeds or fails by itself. It

@@ -6,7 +6,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/config"
 )
 
 // RegistryTopic creates, adopts and releases the topic of the schema registry.

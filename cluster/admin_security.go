@@ -11,9 +11,9 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/wire"
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/security/acl"
+	"github.com/karstlog/karst/internal/util/timeutil"
 	"github.com/karstlog/karst/protocol"
-	"github.com/karstlog/karst/security/acl"
 )
 
 // Security changes the cluster's users, ACLs, quotas and delegation tokens. A change returns when this broker and

@@ -22,15 +22,15 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/karstlog/karst/cluster/agree"
-	"github.com/karstlog/karst/cluster/impair"
+	"github.com/karstlog/karst/cluster/expiry"
+	"github.com/karstlog/karst/cluster/impairment"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/cluster/wire"
-	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/internal/collect"
-	"github.com/karstlog/karst/internal/failing"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/util/promutil"
+	"github.com/karstlog/karst/internal/util/taskhealth"
+	"github.com/karstlog/karst/internal/util/uuid"
 	"github.com/karstlog/karst/protocol"
 )
 

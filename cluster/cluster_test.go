@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
-	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -3,7 +3,7 @@ package cluster
 import (
 	"context"
 
-	"github.com/karstlog/karst/cluster/balance"
+	"github.com/karstlog/karst/cluster/autobalance"
 	"github.com/karstlog/karst/cluster/controller"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/failing"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/taskhealth"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 func TestCommandThatKeepsFailingIsReported(t *testing.T) {

@@ -12,9 +12,9 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
-	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/internal/failing"
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/util/taskhealth"
+	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
 const (

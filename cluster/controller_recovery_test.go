@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // TestLongestLogIsElectedWhenNoLogIsKnownComplete: power failed everywhere.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
-	replication "github.com/karstlog/karst/cluster/partition"
-	"github.com/karstlog/karst/internal/tasks"
+	"github.com/karstlog/karst/cluster/replication"
+	"github.com/karstlog/karst/internal/util/tasks"
 )
 
 // HandOverFunc calls replica.Set.HandOver on a leader, which may be this broker. After an error, no

@@ -7,12 +7,12 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/karstlog/karst/cluster/impair"
+	"github.com/karstlog/karst/cluster/impairment"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/cluster/wire"
-	"github.com/karstlog/karst/internal/tick"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/timeutil"
+	"github.com/karstlog/karst/internal/util/uuid"
 	"github.com/karstlog/karst/protocol"
 )
 

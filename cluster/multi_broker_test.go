@@ -12,13 +12,13 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/controller"
-	"github.com/karstlog/karst/cluster/link"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/cluster/transport"
 	"github.com/karstlog/karst/cluster/wire"
-	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/config"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 	"github.com/karstlog/karst/protocol"
 )
 

@@ -8,12 +8,12 @@ import (
 	"maps"
 	"time"
 
-	"github.com/karstlog/karst/cluster/agree"
 	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/expiry"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
-	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
 const (

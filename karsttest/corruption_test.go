@@ -15,7 +15,7 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
-	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 // corruptionCluster is a cluster with a topic of closed segments on disk, whose files a test spoils behind the brokers' backs.

@@ -18,13 +18,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/twmb/franz-go/pkg/kadm"
 
-	archivemetrics "github.com/karstlog/karst/archive/gauges"
+	"github.com/karstlog/karst/internal/archive/archivemetrics"
+	"github.com/karstlog/karst/internal/mirror/mirrormetrics"
+	"github.com/karstlog/karst/internal/security/certs"
+	"github.com/karstlog/karst/internal/security/certs/certstest"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
-	mirrormetrics "github.com/karstlog/karst/mirror/link/gauges"
-	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/security/certs"
-	"github.com/karstlog/karst/security/certs/certstest"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 var update = flag.Bool("update", false, "write docs/metrics.md")
@@ -198,7 +198,7 @@ func described(t *testing.T, r *prometheus.Registry) map[string]metric {
 func checkHelpTextsAreIn(t *testing.T, page string) {
 	declares := regexp.MustCompile(`prometheus\.(NewDesc\(|\w+Opts\{)`)
 	sentence := regexp.MustCompile(`"([^"\n]* [^"\n]*\.)"[,)}\n]`)
-	skipped := []string{".git", "build", "test", "readmodel/compat"} // the last has the exporters' names
+	skipped := []string{".git", "build", "test", "internal/clusterview/exporter"} // the last has the exporters' names
 	tree := os.DirFS("..")
 	err := fs.WalkDir(tree, ".", func(name string, d fs.DirEntry, err error) error {
 		switch {

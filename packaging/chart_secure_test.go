@@ -172,7 +172,7 @@ func TestChartMountsExistingSecrets(t *testing.T) {
 
 func TestChartKeepsSecretsOutOfConfigMaps(t *testing.T) {
 	t.Parallel()
-	for line := range strings.Lines(read(t, "../config/options.tsv")) {
+	for line := range strings.Lines(read(t, "../internal/config/options.tsv")) {
 		if row := strings.Split(line, "\t"); len(row) > 2 && row[2] == "PASSWORD" {
 			r := render(t, "chart", "--set-json", fmt.Sprintf(`config={"listener.name.a.%s":"canary"}`, row[1]))
 			if r.config.Name != "" || !strings.Contains(read(t, r.volumes(t)["config"]+"/server.properties"), "=canary") {

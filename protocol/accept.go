@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/karstlog/karst/internal/lobby"
-	"github.com/karstlog/karst/internal/tick"
-	"github.com/karstlog/karst/protocol/refusal"
+	"github.com/karstlog/karst/internal/util/preauth"
+	"github.com/karstlog/karst/internal/util/timeutil"
+	"github.com/karstlog/karst/protocol/errorstats"
 )
 
 // Pauses of the accept loop while the process has no descriptors left, or the system no memory.

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"weak"
 
-	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/internal/util/memory"
 )
 
 const (

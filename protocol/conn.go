@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/karstlog/karst/internal/memory"
-	"github.com/karstlog/karst/protocol/refusal"
+	"github.com/karstlog/karst/internal/util/memory"
+	"github.com/karstlog/karst/protocol/errorstats"
 )
 
 // A connection yields the CPU after turnRequests requests or turnBytes bytes. It sends its

@@ -3,7 +3,7 @@ package protocol
 import (
 	"time"
 
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // FetchRequest is a Fetch request, versions 0 to 18. It is valid until ReleaseRequest or the answer; its frame is

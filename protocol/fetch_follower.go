@@ -3,7 +3,7 @@ package protocol
 import (
 	"encoding/binary"
 
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // FollowerFetchVersion is the version in which followers fetch on the cluster's port: with topic ids, replica state and

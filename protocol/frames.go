@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"syscall"
 
-	"github.com/karstlog/karst/internal/lobby"
+	"github.com/karstlog/karst/internal/util/preauth"
 )
 
 // minFrameBytes is the shortest frame: key, version, correlation id and a null client id.

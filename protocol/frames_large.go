@@ -4,8 +4,8 @@ import (
 	"io"
 	"time"
 
-	"github.com/karstlog/karst/internal/memory"
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/util/memory"
+	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
 // A frame that is larger than a chunk gets its whole buffer with one memory reservation. If the

@@ -5,7 +5,7 @@ import (
 	"net"
 	"testing"
 
-	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/internal/util/memory"
 )
 
 func TestShortRequestDoesNotPinAChunkBuffer(t *testing.T) {

@@ -3,7 +3,7 @@ package protocol
 import (
 	"net/netip"
 
-	"github.com/karstlog/karst/protocol/refusal"
+	"github.com/karstlog/karst/protocol/errorstats"
 )
 
 // Anonymous is the principal of a connection that has not logged in.

@@ -1,6 +1,6 @@
 package protocol
 
-import "github.com/karstlog/karst/internal/memory"
+import "github.com/karstlog/karst/internal/util/memory"
 
 // maxInterned is how many names a connection remembers, and maxInternedBytes how long they may be. Topic names have at
 // most 249 bytes.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/karstlog/karst/protocol/refusal"
+	"github.com/karstlog/karst/protocol/errorstats"
 )
 
 // ConnectionLimits limits the number of connections to the listeners that are not Unlimited. 0

@@ -5,8 +5,8 @@ import (
 	"math"
 	"net"
 
-	"github.com/karstlog/karst/internal/lobby"
-	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/internal/util/memory"
+	"github.com/karstlog/karst/internal/util/preauth"
 )
 
 // A connection to a listener with TLS or SASL holds a login slot (a preauth.Slot) until it has logged

@@ -9,9 +9,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/testkit/longstring"
+	"github.com/karstlog/karst/internal/util/preauth"
 )
 
 // serveWithOpenSASL serves a listener on which a handshake v0 and one message log in.

@@ -3,7 +3,7 @@ package protocol
 import (
 	"time"
 
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // ProduceRequest is a Produce request, versions 0 to 13, as views over its frame. It is valid until ReleaseRequest

@@ -7,8 +7,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/karstlog/karst/internal/uuid"
-	"github.com/karstlog/karst/protocol/refusal"
+	"github.com/karstlog/karst/internal/util/uuid"
+	"github.com/karstlog/karst/protocol/errorstats"
 )
 
 // The server finds the errors in each response itself, so that no handler can forget to report one.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/internal/util/memory"
 )
 
 // A response's size is known only after it has been built, so its memory cannot be reserved in

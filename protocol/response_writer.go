@@ -9,7 +9,7 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/internal/util/memory"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/karstlog/karst/protocol/refusal"
+	"github.com/karstlog/karst/protocol/errorstats"
 )
 
 var errAuthFailed = errors.New("login failed")

@@ -8,8 +8,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/security/certs/certstest"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/security/certs/certstest"
 )
 
 func secured(s Security) []ListenerOptions {

@@ -14,12 +14,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/karstlog/karst/internal/collect"
-	"github.com/karstlog/karst/internal/lobby"
-	"github.com/karstlog/karst/internal/memory"
-	"github.com/karstlog/karst/internal/uuid"
-	"github.com/karstlog/karst/internal/vnet"
-	"github.com/karstlog/karst/protocol/refusal"
+	"github.com/karstlog/karst/internal/util/memory"
+	"github.com/karstlog/karst/internal/util/preauth"
+	"github.com/karstlog/karst/internal/util/promutil"
+	"github.com/karstlog/karst/internal/util/uuid"
+	"github.com/karstlog/karst/internal/util/vnet"
+	"github.com/karstlog/karst/protocol/errorstats"
 )
 
 // Defaults of ServerOptions. The first two are Kafka's socket.request.max.bytes and connections.max.idle.ms.

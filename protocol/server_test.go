@@ -11,8 +11,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/util/memory"
 )
 
 func TestNewServerRejectsInvalidAPIs(t *testing.T) {

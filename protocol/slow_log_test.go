@@ -14,8 +14,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/karstlog/karst/internal/uuid"
-	"github.com/karstlog/karst/security/certs/certstest"
+	"github.com/karstlog/karst/internal/security/certs/certstest"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // slowLog runs a server on a virtual clock, and returns the lines that it logs until a client has

@@ -7,7 +7,7 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
 var errNotAdmitted = errors.New("connection rate exceeded")

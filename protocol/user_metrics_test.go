@@ -9,8 +9,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/karstlog/karst/internal/security/certs/certstest"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/security/certs/certstest"
 )
 
 func TestAFullUserTableEvictsOnlyIdleUsers(t *testing.T) {

@@ -1,6 +1,6 @@
 #!/bin/bash
-# Runs the measurements of test/compare. Installs Java, kcat, and Kafka's jars from Maven Central.
-#   scripts/compare.sh [flags of go test and of test/compare]
+# Runs the measurements of test/bench/compare. Installs Java, kcat, and Kafka's jars from Maven Central.
+#   scripts/compare.sh [flags of go test and of test/bench/compare]
 #   scripts/compare.sh -run 'Tiering|Backup'     only the store's goals; it needs 35 GB of disk
 #   -page FILE     also writes the tables beside Kafka into that page and the README
 #   BUILD=dir      where the jars are kept (default build/compare)
@@ -18,4 +18,4 @@ export KAFKA_JARS=$BUILD/kafka MIRROR_MAKER_JARS=$BUILD/mirrormaker
 need_jars "$KAFKA_JARS" kafka/pom.xml
 need_jars "$MIRROR_MAKER_JARS" mirrormaker/pom.xml
 unset GOGC GOMEMLIMIT # the brokers run with their defaults
-go test -tags compare -count=1 -timeout 150m -v ./test/compare "$@"
+go test -tags compare -count=1 -timeout 150m -v ./test/bench/compare "$@"

@@ -19,7 +19,7 @@ dist=$(cd "$DIST" && pwd)
 stage=$(mktemp -d)
 trap 'rm -rf "$stage"' EXIT
 mkdir "$stage/out"
-cp LICENSE schema/proto/NOTICE packaging/linux/* "$stage"
+cp LICENSE internal/schema/proto/NOTICE packaging/linux/* "$stage"
 scripts/manual.sh "$stage/manual"
 cd "$stage"
 "$tree/bin/kctl" man --dir man >/dev/null

@@ -88,14 +88,14 @@ chosen=(-skip ^TestLong)
 CGO_ENABLED=1 go test -C test/interop -count=1 -timeout 40m -parallel 3 "${chosen[@]}" ./...
 [ -z "${1:-}" ] || exit $status
 # These take SeaweedFS in place of the S3 server in their own process, because WEED is set.
-go test -count=1 -run 'TestBucketKeepsTheContract|TestRestoreAfterAllDisksAreLost' ./archive/objects/s3 ./test/process
-go test -count=1 -run TestDeletionsByALifecycleRuleAreDetectedAndRepaired ./test/archive
+go test -count=1 -run 'TestBucketKeepsTheContract|TestRestoreAfterAllDisksAreLost' ./internal/archive/objstore/s3 ./test/e2e/process
+go test -count=1 -run TestDeletionsByALifecycleRuleAreDetectedAndRepaired ./test/integration/archive
 
 if [ -z "${SUITES:-}" ]; then
   echo "SUITES is not set, so no outside test suite has run"
   exit $status
 fi
 scripts/suites.sh "$SUITES"
-# The tests of schema/formats have the verdicts of the checks named grid, without the 5,650 calls.
+# The tests of internal/schema/formats have the verdicts of the checks named grid, without the 5,650 calls.
 ONLY='^(?!grid)' SECURITY=off REPLICAS=3 scripts/suites.sh "$SUITES" schema-registry.sh
 exit $status

@@ -21,12 +21,12 @@ nonlinux_overlay() (
   cd "$1"
   mkdir "$2"
   # The counterparts of these files need system calls of macOS, so the Linux ones stay.
-  local kept='^(storage/system|storage/dirstate/boot|internal/vanish/vanish)_' file
+  local kept='^(storage/system|storage/dirstate/boot|internal/util/deadpeer/vanish)_' file
   local mentions='(//go:build .*|runtime\.GOOS [!=]= ")linux'
   sources() { find . -name '*.go' "$@" | cut -c 3- | grep -Ev "$kept"; }
   {
     sources '(' -name '*_linux.go' -o -name '*_linux_test.go' ')' | sed 's/$/\t/'
-    printf '%s\t%s\n' internal/vfs/os_mac.go "$PWD/internal/vfs/os_darwin.go"
+    printf '%s\t%s\n' internal/util/vfs/os_mac.go "$PWD/internal/util/vfs/os_darwin.go"
     for file in $(sources ! -name '*_linux.go' ! -name '*_linux_test.go' | xargs grep -lE "$mentions"); do
       mkdir -p "$2/$(dirname "$file")"
       # TIOCINQ and POLLRDHUP mean on Linux what FIONREAD and POLLHUP mean on macOS.
@@ -35,7 +35,7 @@ nonlinux_overlay() (
       printf '%s\t%s\n' "$file" "$2/$file"
     done
   } | jq -Rn '{Replace: [inputs | split("\t") | {key: "\(env.PWD)/\(.[0])", value: .[1]}] | from_entries}' >"$2/overlay.json"
-  go list -overlay "$2/overlay.json" -f '{{.GoFiles}}' ./internal/vfs | grep -qw os_other.go
+  go list -overlay "$2/overlay.json" -f '{{.GoFiles}}' ./internal/util/vfs | grep -qw os_other.go
 )
 
 nonlinux() {

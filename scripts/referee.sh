@@ -11,4 +11,4 @@ BUILD=$(mkdir -p "${BUILD:-test/interop/build}" && cd "${BUILD:-test/interop/bui
 export KAFKA_JARS=$BUILD/jars
 need_jars "$KAFKA_JARS" ../interop/clients/pom.xml
 go test -count=1 -timeout 40m -v ./cmd/kctl/internal/kafkatools -run AsKafkasDo -kafka "$@"
-go test -count=1 ./node/settings -run MeanToKafka -kafka "$@"
+go test -count=1 ./internal/node/configload -run MeanToKafka -kafka "$@"

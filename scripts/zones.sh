@@ -1,5 +1,5 @@
 #!/bin/bash
-# scripts/zones.sh COMMAND... installs Kafka and librdkafka for test/zones, and runs the command.
+# scripts/zones.sh COMMAND... installs Kafka and librdkafka for test/chaos/zones, and runs the command.
 #   BUILD=dir      where they are kept (default build/compare)
 set -eu
 cd "$(dirname "$0")/.."

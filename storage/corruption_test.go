@@ -8,15 +8,15 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/incomplete"
 	"github.com/karstlog/karst/storage/inspect"
 	"github.com/karstlog/karst/storage/internal/fixture"
 	"github.com/karstlog/karst/storage/internal/logtest"
-	"github.com/karstlog/karst/storage/mark"
 )
 
 const ordersDir = "/d/orders-0"

@@ -9,12 +9,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/karstlog/karst/internal/uuid"
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/uuid"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
-	"github.com/karstlog/karst/storage/diskqueue"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/iosched"
 )
 
 const lockFile = ".lock"

@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/karstlog/karst/internal/tick"
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/timeutil"
+	"github.com/karstlog/karst/internal/util/vfs"
 )
 
 // measureSpace reads the disk's free space, by which commitlog.DiskSpace admits writes.

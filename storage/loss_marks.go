@@ -8,11 +8,11 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/karstlog/karst/internal/tasks"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/tasks"
+	"github.com/karstlog/karst/internal/util/uuid"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
-	"github.com/karstlog/karst/storage/mark"
+	"github.com/karstlog/karst/storage/incomplete"
 )
 
 // What a start learns about a whole log directory becomes a mark on each of its logs, before any is

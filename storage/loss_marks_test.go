@@ -4,11 +4,11 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/incomplete"
 	"github.com/karstlog/karst/storage/inspect"
-	"github.com/karstlog/karst/storage/mark"
 )
 
 func TestMarkSurvivesRegistrationAndPowerLoss(t *testing.T) {

@@ -3,7 +3,7 @@ package storage
 import (
 	"testing"
 
-	"github.com/karstlog/karst/storage/mark"
+	"github.com/karstlog/karst/storage/incomplete"
 )
 
 func TestReturningDiskClearsLossReportOfAnEmptyPlaceholder(t *testing.T) {

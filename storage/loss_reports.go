@@ -13,10 +13,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
-	"github.com/karstlog/karst/storage/mark"
+	"github.com/karstlog/karst/storage/incomplete"
 )
 
 // lossesFile has a line of JSON for each loss that nobody has dismissed. It lies beside the

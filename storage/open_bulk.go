@@ -5,7 +5,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/karstlog/karst/internal/tasks"
+	"github.com/karstlog/karst/internal/util/tasks"
 )
 
 // syncDisks syncs the file system once for many new or crashed logs, which saves several syncs per

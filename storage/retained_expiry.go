@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/util/timeutil"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 )

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/karstlog/karst/internal/failing"
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/util/taskhealth"
+	"github.com/karstlog/karst/internal/util/timeutil"
 	"github.com/karstlog/karst/storage/commitlog"
 )
 

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"sync"
 
-	"github.com/karstlog/karst/internal/tasks"
+	"github.com/karstlog/karst/internal/util/tasks"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 )

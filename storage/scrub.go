@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/karstlog/karst/internal/failing"
-	"github.com/karstlog/karst/internal/pace"
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/util/ratelimit"
+	"github.com/karstlog/karst/internal/util/taskhealth"
+	"github.com/karstlog/karst/internal/util/timeutil"
 	"github.com/karstlog/karst/storage/commitlog"
 )
 

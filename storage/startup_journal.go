@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"path/filepath"
 
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/journal"

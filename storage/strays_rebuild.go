@@ -7,10 +7,10 @@ import (
 	"math"
 	"path/filepath"
 
-	"github.com/karstlog/karst/internal/tick"
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/timeutil"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/storage/files"
-	"github.com/karstlog/karst/storage/mark"
+	"github.com/karstlog/karst/storage/incomplete"
 )
 
 // A follower that must copy its log again keeps the old log until the copy is in sync: if all other

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/karstlog/karst/internal/tasks"
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/util/tasks"
+	"github.com/karstlog/karst/internal/util/timeutil"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/journal"

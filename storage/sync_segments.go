@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"github.com/karstlog/karst/storage/commitlog"
-	"github.com/karstlog/karst/storage/diskqueue/turns"
+	"github.com/karstlog/karst/storage/iosched/iopolicy"
 )
 
 // This file has the workers that sync segments. A log is in a queue at most once, and all requests

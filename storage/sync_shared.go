@@ -3,7 +3,7 @@ package storage
 import (
 	"math"
 
-	"github.com/karstlog/karst/internal/tasks"
+	"github.com/karstlog/karst/internal/util/tasks"
 	"github.com/karstlog/karst/storage/commitlog"
 )
 

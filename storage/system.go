@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/vfs"
 )
 
 // openFilesCap returns the default limit for the logs' open files. It leaves half of the process's

@@ -1,7 +1,7 @@
 package storage
 
 import (
-	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/util/taskhealth"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 )

@@ -2,7 +2,7 @@ package txn
 
 import (
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // A transaction is as durable as its most durable partition. The decision is always synced, and so

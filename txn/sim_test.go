@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/uuid"
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/uuid"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/producer"

@@ -30,7 +30,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/karstlog/karst/internal/transient"
+	"github.com/karstlog/karst/internal/util/retriable"
 )
 
 // Record is one record.

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/karstlog/karst/cluster/impair"
+	"github.com/karstlog/karst/cluster/impairment"
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // placementView returns the view of a cluster whose impaired brokers cannot write.

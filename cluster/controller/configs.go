@@ -9,7 +9,7 @@ import (
 	"strconv"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/config"
 )
 
 // Op is an operation of IncrementalAlterConfigs (KIP-339), with Kafka's numbering.

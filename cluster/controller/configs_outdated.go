@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/config"
 )
 
 // OutdatedSetting is a stored value that keeps the meaning which an earlier release gave it.

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 func TestStoredOversizedValueCanStayOrShrinkButNotGrow(t *testing.T) {

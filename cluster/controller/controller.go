@@ -13,11 +13,11 @@
 package controller
 
 import (
-	"github.com/karstlog/karst/cluster/agree"
-	"github.com/karstlog/karst/cluster/impair"
+	"github.com/karstlog/karst/cluster/expiry"
+	"github.com/karstlog/karst/cluster/impairment"
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // MaxPartitionsPerRequest bounds what one request may create. Kafka's controller has the same bound.

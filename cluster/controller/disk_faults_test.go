@@ -4,9 +4,9 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/karstlog/karst/cluster/impair"
+	"github.com/karstlog/karst/cluster/impairment"
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/storage/mark"
+	"github.com/karstlog/karst/storage/incomplete"
 )
 
 func TestUnwritableBrokerLeadsOnlyAsLastResort(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 // Drain prepares a controlled shutdown. The broker gives up each leadership that another ISR member can take. It also leaves the

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/uuid"
-	"github.com/karstlog/karst/storage/mark"
+	"github.com/karstlog/karst/internal/util/uuid"
+	"github.com/karstlog/karst/storage/incomplete"
 )
 
 // When the metadata names no replica that is sure to have all committed records, the logs decide.

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // Handover asks a partition's leader to prepare for a planned change of leader. See

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/karstlog/karst/cluster/impair"
+	"github.com/karstlog/karst/cluster/impairment"
 	"github.com/karstlog/karst/cluster/metadata"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // TestImportedTopicsKeepIDsAndEpochs: what Kafka wrote before this broker was there is led by it with a newer epoch.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 func TestOffsetsTopicWithoutCompactionIsCorrected(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // ISRChange is a leader's request for a new ISR, with the leader epoch and partition epoch on which

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 func TestHeartbeatTimeoutOfNewBrokerStartsAtRegistration(t *testing.T) {

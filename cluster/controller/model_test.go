@@ -8,8 +8,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // model is an image and what the brokers' logs really hold. Decisions are taken on the image of any moment and applied

@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/planner"
-	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/cluster/placement"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // Usage holds the sizes and traffic that the planner needs besides the image. A missing entry

@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/util/humanize"
 )
 
 // The schema registry's topic is an ordinary topic until it has the setting config.RegistryOwner,

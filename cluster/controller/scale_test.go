@@ -7,9 +7,9 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/karstlog/karst/cluster/impair"
+	"github.com/karstlog/karst/cluster/impairment"
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // threeRacks returns a cluster in which broker n is in rack n%3, with topics of three replicas.

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // UseDefault, as a requested number of partitions or replicas, selects the broker's configured

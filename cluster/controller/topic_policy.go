@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/config"
 )
 
 // The topic policy limits what users may request. It never applies to internal topics. It is not

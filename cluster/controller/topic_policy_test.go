@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // policyScript runs script lines, each with its command, on a cluster of three brokers.

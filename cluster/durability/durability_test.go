@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // cluster has the brokers 1 to 3, and follows the tracker of broker 1.

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/karstlog/karst/internal/tasks"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/tasks"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // Two clusters that meet in gossip were usually meant to be one, and clients that are given the

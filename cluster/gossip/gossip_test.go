@@ -17,7 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // A probe that is under way when memberlist is shut down ends by itself, at its timeout; there is nothing to wait for.

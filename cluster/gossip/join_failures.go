@@ -6,7 +6,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/karstlog/karst/internal/neterr"
+	"github.com/karstlog/karst/internal/util/neterr"
 )
 
 // maxFailures bounds the addresses that are remembered; brokers come and go.

@@ -14,8 +14,8 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/karstlog/karst/internal/tick"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/timeutil"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // ForeignClusterError means that two clusters tried to gossip with each other.

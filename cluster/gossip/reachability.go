@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/karstlog/karst/internal/tick"
-	"github.com/karstlog/karst/internal/vnet"
+	"github.com/karstlog/karst/internal/util/timeutil"
+	"github.com/karstlog/karst/internal/util/vnet"
 )
 
 // rememberAddr keeps a broker's address beyond its death, which a closed port causes too.

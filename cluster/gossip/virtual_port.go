@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/karstlog/karst/internal/vnet"
+	"github.com/karstlog/karst/internal/util/vnet"
 )
 
 // boundPort is a *memberlist.NetTransport, or a *virtualPort.

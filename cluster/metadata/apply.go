@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/karstlog/karst/internal/radix"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/radix"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // Apply returns the image after the command c, which is at the given index of the Raft log. Several

@@ -3,7 +3,7 @@ package metadata
 import (
 	"slices"
 
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // maxBrokerID bounds the broker ids that move the counter of assigned ids, so that there is room

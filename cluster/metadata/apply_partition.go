@@ -3,7 +3,7 @@ package metadata
 import (
 	"slices"
 
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // alterPartitions applies c. These invariants hold for every partition after every command:

@@ -3,8 +3,8 @@ package metadata
 import (
 	"slices"
 
-	"github.com/karstlog/karst/internal/radix"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/radix"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 func (im *Image) setStoreOwnership(c SetStoreOwnership) (Delta, error) {

@@ -3,8 +3,8 @@ package metadata
 import (
 	"fmt"
 
-	"github.com/karstlog/karst/internal/radix"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/radix"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // Until the cluster first takes ownership of a store, nothing in this file adds to a snapshot or

@@ -3,7 +3,7 @@ package metadata
 import (
 	"testing"
 
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // replicatedImage is an image of three brokers and 1,000 topics of 100 partitions each on all of them.

@@ -6,7 +6,7 @@ import (
 	"math/bits"
 	"slices"
 
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // The image's checksum is the XOR of the hashes of its items, so a change hashes only the old and the new item. Each hash includes

@@ -1,6 +1,6 @@
 package metadata
 
-import "github.com/karstlog/karst/internal/uuid"
+import "github.com/karstlog/karst/internal/util/uuid"
 
 // Command is one change of the image, with its precondition. Only the types below are commands. A new type or field
 // stops older brokers, so it needs a row in features (level.go).

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/karstlog/karst/internal/radix"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/radix"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // TopicChange is one topic that was created (Before is nil), changed, or deleted (After is nil).

@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // Encode writes commands as one entry of the Raft log. Entries may be concatenated: Decode then reads the commands of all of them.

@@ -3,7 +3,7 @@ package metadata
 import (
 	"fmt"
 
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // PreconditionError means that a command is stale or invalid for the current image. The proposer should read the image again.

@@ -4,8 +4,8 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/karstlog/karst/internal/radix"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/radix"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // BrokerID is a broker's node id, 1 and up. -1 stands for "none".

@@ -3,7 +3,7 @@ package metadata
 import (
 	"fmt"
 
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // A copying partition takes its batches from a source outside the cluster, with their offsets and

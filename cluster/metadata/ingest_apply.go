@@ -3,7 +3,7 @@ package metadata
 import (
 	"slices"
 
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // The first copy moves the producer id counter to a multiple of idStride between minMovedID and

@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/karstlog/karst/internal/radix"
+	"github.com/karstlog/karst/internal/util/radix"
 )
 
 // addProto adds the protobuf encoding of m as field n. m must have no maps. The encoding leaves out

@@ -1,6 +1,6 @@
 package metadata
 
-import "github.com/karstlog/karst/internal/uuid"
+import "github.com/karstlog/karst/internal/util/uuid"
 
 // sampleImage is an image of three brokers with something in every field: eligible replicas, a reassignment, a partition that
 // waits for those who are last known to have everything, a broker id allotted.

@@ -12,8 +12,8 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
-	"github.com/karstlog/karst/internal/radix"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/radix"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // TestScripts runs the specification in testdata. After each script the log is replayed and must lead to the same sum;

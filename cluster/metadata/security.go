@@ -4,10 +4,10 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/karstlog/karst/internal/radix"
-	"github.com/karstlog/karst/security/acl"
-	"github.com/karstlog/karst/security/delegation"
-	"github.com/karstlog/karst/security/scram"
+	"github.com/karstlog/karst/internal/security/acl"
+	"github.com/karstlog/karst/internal/security/delegation"
+	"github.com/karstlog/karst/internal/security/scram"
+	"github.com/karstlog/karst/internal/util/radix"
 )
 
 // Feature is a set of capabilities whose first use is recorded. The set is part of snapshots and of

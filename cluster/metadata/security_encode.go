@@ -3,8 +3,8 @@ package metadata
 import (
 	"fmt"
 
-	"github.com/karstlog/karst/security/acl"
-	"github.com/karstlog/karst/security/scram"
+	"github.com/karstlog/karst/internal/security/acl"
+	"github.com/karstlog/karst/internal/security/scram"
 )
 
 func (c SCRAMCredential) toProto() *PbSecurityRecord {

@@ -4,10 +4,10 @@ import (
 	"math"
 	"strings"
 
-	"github.com/karstlog/karst/security/acl"
-	"github.com/karstlog/karst/security/delegation"
-	"github.com/karstlog/karst/security/quota"
-	"github.com/karstlog/karst/security/scram"
+	"github.com/karstlog/karst/internal/security/acl"
+	"github.com/karstlog/karst/internal/security/delegation"
+	"github.com/karstlog/karst/internal/security/quota"
+	"github.com/karstlog/karst/internal/security/scram"
 )
 
 // SecurityRecord is a SCRAMCredential, an ACL, a Quota or a DelegationToken.

@@ -12,7 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/karstlog/karst/internal/radix"
+	"github.com/karstlog/karst/internal/util/radix"
 )
 
 // A snapshot is an image as a stream: a magic, then protobuf records, each with its length in front as a varint: a

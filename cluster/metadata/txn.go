@@ -7,8 +7,8 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/karstlog/karst/internal/radix"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/radix"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // TxnState is the state of a transactional id, with the numbers and names of Kafka's

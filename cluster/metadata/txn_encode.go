@@ -5,7 +5,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // txnCommandToProto encodes the commands of transactions; nil for others.

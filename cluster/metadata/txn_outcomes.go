@@ -4,8 +4,8 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/karstlog/karst/internal/radix"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/radix"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // A transaction completes when its markers are replicated, which may be a second before they are

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // txnFixture runs the transactions of the id "x" in a topic of three partitions.

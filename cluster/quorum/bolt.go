@@ -14,7 +14,7 @@ import (
 	"go.etcd.io/bbolt"
 	bberrors "go.etcd.io/bbolt/errors"
 
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/vfs"
 )
 
 // openBolt opens the log's bbolt file. It first compacts the file if it has at least the given size

@@ -9,7 +9,7 @@ import (
 	"io"
 	"os"
 
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/vfs"
 )
 
 // bbolt panics on a damaged page, at start in its own goroutine, where the panic cannot be recovered. So the tree is checked

@@ -15,7 +15,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // testQuorum is a quorum of several nodes: over loopback, or over pipes when it is to live in a bubble of virtual time.

@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.etcd.io/bbolt"
 
-	"github.com/karstlog/karst/internal/collect"
+	"github.com/karstlog/karst/internal/util/promutil"
 )
 
 // metrics holds this package's metrics. Those of the store are read at scrape time.

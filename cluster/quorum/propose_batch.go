@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
 const (

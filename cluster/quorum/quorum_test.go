@@ -16,7 +16,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // childDir makes this test binary the process that TestKilledProcessLosesNothing kills.

@@ -1,6 +1,6 @@
 package quorum
 
-import "github.com/karstlog/karst/internal/uuid"
+import "github.com/karstlog/karst/internal/util/uuid"
 
 // StateAtOpen is what a server's directory held when it was opened. A leader soon brings an older copy
 // of the directory up to date, and then only this shows that it was one.

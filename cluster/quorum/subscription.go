@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
 // Subscription delivers metadata changes to one subscriber. Changes are merged while the subscriber is busy, so memory is bounded

@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/partition"
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/cluster/replication"
+	"github.com/karstlog/karst/internal/util/timeutil"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
-	"github.com/karstlog/karst/storage/mark"
+	"github.com/karstlog/karst/storage/incomplete"
 )
 
 // A replica can be behind its partition's archive in the object store: a leader after an unclean

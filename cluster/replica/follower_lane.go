@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/cluster/replication"
 )
 
 // How long a queued cursor may wait for its response. New offsets are held back so that they can be

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/util/taskhealth"
 )
 
 const (

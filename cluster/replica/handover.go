@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/controller"
-	"github.com/karstlog/karst/cluster/partition"
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/cluster/replication"
+	"github.com/karstlog/karst/internal/util/timeutil"
 	"github.com/karstlog/karst/protocol/batch"
 )
 

@@ -9,10 +9,10 @@ import (
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/cluster/replication"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/internal/uuid"
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/uuid"
+	"github.com/karstlog/karst/internal/util/vfs"
 )
 
 // handoverFixture is a leader whose handover to broker 2 can begin. Broker 3 never fetches, so the

@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/cluster/replica/replicatest"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/storage"
-	"github.com/karstlog/karst/test/logkit"
 )
 
 // A field in a log, a segment or a partition costs a large broker 100,000 times its size.

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/karstlog/karst/cluster/partition"
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/cluster/replication"
+	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
 // runLeaderChecks makes the leaders check their followers a few times per replica.lag.time.max.ms.

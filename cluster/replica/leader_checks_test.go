@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/vfs"
 )
 
 func TestLeaderCheckSkipsSoleReplicaUnlessUnconfirmed(t *testing.T) {

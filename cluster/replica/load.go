@@ -4,7 +4,7 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/karstlog/karst/cluster/impair"
+	"github.com/karstlog/karst/cluster/impairment"
 	"github.com/karstlog/karst/cluster/metadata"
 )
 

@@ -5,8 +5,8 @@ import (
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/partition"
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/cluster/replication"
+	"github.com/karstlog/karst/internal/util/timeutil"
 	"github.com/karstlog/karst/storage/commitlog"
 )
 

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/cluster/replication"
 )
 
 // minStartWait is the least time that a partition with a single replica gets to save its log start,

@@ -5,9 +5,9 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/partition"
-	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/storage/mark"
+	"github.com/karstlog/karst/cluster/replication"
+	"github.com/karstlog/karst/internal/util/vfs"
+	"github.com/karstlog/karst/storage/incomplete"
 )
 
 func TestFormerLogEndRequiresCompleteLogOnSameDisk(t *testing.T) {

@@ -8,12 +8,12 @@ import (
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/partition"
-	"github.com/karstlog/karst/internal/tick"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/cluster/replication"
+	"github.com/karstlog/karst/internal/util/timeutil"
+	"github.com/karstlog/karst/internal/util/uuid"
 	"github.com/karstlog/karst/storage"
 	"github.com/karstlog/karst/storage/commitlog"
-	"github.com/karstlog/karst/storage/mark"
+	"github.com/karstlog/karst/storage/incomplete"
 )
 
 // This file carries out what packages mark and partition decide about lost records. Each step makes

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/util/taskhealth"
 )
 
 // Records that are lost or damaged are a fact of the past, which must not hold up a rolling restart.

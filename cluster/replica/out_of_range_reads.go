@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/karstlog/karst/storage/mark"
+	"github.com/karstlog/karst/storage/incomplete"
 )
 
 // A consumer that asks for a deleted offset goes on at the log start, or later. It commits that jump

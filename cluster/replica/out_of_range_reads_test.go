@@ -3,7 +3,7 @@ package replica
 import (
 	"testing"
 
-	"github.com/karstlog/karst/storage/mark"
+	"github.com/karstlog/karst/storage/incomplete"
 )
 
 func TestOnlyCompleteJumpsCountAsSkippedOffsets(t *testing.T) {

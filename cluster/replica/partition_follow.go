@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/cluster/replication"
 	"github.com/karstlog/karst/storage/commitlog"
 )
 

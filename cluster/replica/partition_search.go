@@ -4,7 +4,7 @@ import (
 	"context"
 	"math"
 
-	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/internal/util/memory"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
 )

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/controller"
-	"github.com/karstlog/karst/cluster/partition"
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/cluster/replication"
+	"github.com/karstlog/karst/internal/util/timeutil"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/storage"
-	"github.com/karstlog/karst/storage/mark"
+	"github.com/karstlog/karst/storage/incomplete"
 )
 
 // Compaction eventually removes tombstones and transaction markers. A follower that was away for

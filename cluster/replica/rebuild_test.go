@@ -12,11 +12,11 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/internal/uuid"
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/uuid"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
-	"github.com/karstlog/karst/storage/mark"
+	"github.com/karstlog/karst/storage/incomplete"
 )
 
 // keyed is a batch of one record at an offset. An empty value is a tombstone; a producer above 0 is in a transaction.

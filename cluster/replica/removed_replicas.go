@@ -5,8 +5,8 @@ import (
 	"sync"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/partition"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/cluster/replication"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // RemovedReplicas records which of this broker's replicas were moved or deleted while it was down. It

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/tick"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/timeutil"
+	"github.com/karstlog/karst/internal/util/uuid"
 	"github.com/karstlog/karst/storage/commitlog"
 )
 

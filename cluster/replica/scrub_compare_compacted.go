@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/pace"
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/util/ratelimit"
+	"github.com/karstlog/karst/internal/util/timeutil"
 	"github.com/karstlog/karst/storage/commitlog"
 )
 

@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 	"github.com/karstlog/karst/storage/commitlog"
 )
 

@@ -2,7 +2,7 @@ package replica
 
 import (
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 	"github.com/karstlog/karst/storage"
 )
 

@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/cluster/replication"
 )
 
 // peerLists lets partitions with the same replicas share one list of peers.

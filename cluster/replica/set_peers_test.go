@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/vfs"
 )
 
 // A restart takes broker 2 out of one ISR. It is in no ISR of the other partitions, so they stay

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/config"
 )
 
 // TestTopicSettingsReachTheLog: what a topic's setting says is what its log and its rules are told. What they do with it

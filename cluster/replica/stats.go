@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // TopicStats is the state of a topic on this broker. Brokers exchange it, so its fields keep their names.

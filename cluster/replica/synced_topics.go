@@ -9,7 +9,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/durability"
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
 const (

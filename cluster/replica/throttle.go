@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/pace"
+	"github.com/karstlog/karst/internal/util/ratelimit"
 )
 
 // Throttles keep a replica that is catching up, usually in a reassignment, from taking the

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/pace"
+	"github.com/karstlog/karst/internal/util/ratelimit"
 )
 
 func TestThrottleAchievesConfiguredRate(t *testing.T) {

@@ -3,7 +3,7 @@ package replica
 import (
 	"sync/atomic"
 
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // topic is what the partitions of one topic on this broker share: its name and id, its settings, and its counters.

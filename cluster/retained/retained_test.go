@@ -7,7 +7,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/wire"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 func TestMergeNotesKeepsTheNewestOffsetAndTheFirstOutcome(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/wire"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/storage"
 	"github.com/karstlog/karst/storage/commitlog"

@@ -3,7 +3,7 @@ package wire
 import (
 	"time"
 
-	"github.com/karstlog/karst/cluster/impair"
+	"github.com/karstlog/karst/cluster/impairment"
 	"github.com/karstlog/karst/cluster/metadata"
 )
 

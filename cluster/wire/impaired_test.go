@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/karstlog/karst/cluster/impair"
+	"github.com/karstlog/karst/cluster/impairment"
 )
 
 func TestImpairmentMessagesRoundTrip(t *testing.T) {

@@ -11,10 +11,10 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/karstlog/karst/cluster/link"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/cluster/transport"
+	"github.com/karstlog/karst/internal/util/uuid"
 	"github.com/karstlog/karst/protocol"
 )
 

@@ -11,8 +11,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/karstlog/karst/internal/security/audit"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/security/audit"
 )
 
 // auditedBroker is a secured broker whose audit log a test reads.

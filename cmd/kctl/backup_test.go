@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/karstlog/karst/archive/objects"
-	"github.com/karstlog/karst/archive/objects/objectstest"
-	"github.com/karstlog/karst/archive/objects/objectstest/s3test"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/archive/objstore"
+	"github.com/karstlog/karst/internal/archive/objstore/objstoretest"
+	"github.com/karstlog/karst/internal/archive/objstore/objstoretest/s3test"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )

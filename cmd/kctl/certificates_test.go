@@ -8,7 +8,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/checkcmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/security/certs/certstest"
+	"github.com/karstlog/karst/internal/security/certs/certstest"
 )
 
 func TestCommandsVerifyCertificatesAsABrokerDoes(t *testing.T) {

@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/security/certs/certstest"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
-	"github.com/karstlog/karst/security/certs/certstest"
 )
 
 func TestProduceWritesNoTombstoneForMissingValue(t *testing.T) {

@@ -6,9 +6,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/logread"
 	"github.com/karstlog/karst/karsttest"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/logread"
 )
 
 func TestFetchSkipsSegmentsEmptiedByCompaction(t *testing.T) {

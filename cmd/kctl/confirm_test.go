@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	clitest "github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	"github.com/karstlog/karst/cmd/kctl/internal/clitest"
 	"github.com/karstlog/karst/karsttest"
 )
 

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	"github.com/karstlog/karst/cmd/kctl/internal/clitest"
 	"github.com/karstlog/karst/karsttest"
 )
 

@@ -16,13 +16,13 @@ import (
 	"github.com/rogpeppe/go-internal/txtar"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/karstlog/karst/cluster/forming"
+	"github.com/karstlog/karst/cluster/bootstrap"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/internal/uuid"
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/uuid"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/karsttest"
 )
 

@@ -8,10 +8,10 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/karstlog/karst/cluster/forming"
+	"github.com/karstlog/karst/cluster/bootstrap"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/internal/uuid"
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/uuid"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/karsttest"
 )
 

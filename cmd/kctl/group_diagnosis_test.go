@@ -20,7 +20,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
-	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 // fakeClockCluster is a cluster whose wall clock moves only when the test says so.

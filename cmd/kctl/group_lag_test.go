@@ -12,9 +12,9 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/checkcmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/ops/groupops"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
-	"github.com/karstlog/karst/ops/groupops"
 )
 
 // subscribe adds a member that is assigned all partitions of the topics, and does not commit.

@@ -14,9 +14,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/groupops"
 	"github.com/karstlog/karst/karsttest"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/groupops"
 )
 
 // breakingConn closes itself instead of sending a request for which breaks is true.

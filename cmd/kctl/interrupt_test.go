@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/clitest"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
 // quietInput calls waiting, and then says nothing until the test ends.

@@ -13,9 +13,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/security/certs/certstest"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
-	"github.com/karstlog/karst/security/certs/certstest"
 )
 
 // toolAt returns a function that runs a tool and holds its exit status and output against the given ones.

@@ -24,7 +24,6 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/doctor"
 	"github.com/karstlog/karst/cmd/kctl/internal/eventscmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/filecmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/groupcmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/helpcmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/kafkatools"
@@ -34,14 +33,15 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/partitioncmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/profilecmd"
-	"github.com/karstlog/karst/cmd/kctl/internal/records"
+	"github.com/karstlog/karst/cmd/kctl/internal/recordcmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/schemacmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/securitycmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/servecmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/storagecmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/topiccmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/txncmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/leash"
+	"github.com/karstlog/karst/internal/util/subprocess"
 )
 
 func main() { os.Exit(runMain()) }

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/karstlog/karst/internal/node"
 	"github.com/karstlog/karst/karsttest"
-	"github.com/karstlog/karst/node"
 )
 
 // clusterCases give awkward input to the forms that affect a whole cluster or broker.

@@ -18,11 +18,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	clitest "github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	"github.com/karstlog/karst/cmd/kctl/internal/clitest"
+	"github.com/karstlog/karst/internal/ops/groupops"
+	"github.com/karstlog/karst/internal/ops/operr"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
-	"github.com/karstlog/karst/ops/fault"
-	"github.com/karstlog/karst/ops/groupops"
 )
 
 // captures returns the first group of each match.
@@ -37,7 +37,7 @@ func captures(pattern, text string) (all []string) {
 // of them only in a certain state of the cluster.
 func consoleForms(t *testing.T) (titles []string) {
 	const titled = `(?:page\.Form\{+\s*(?:Title: )?|\bf\.Title(?:, [\w.]+)* = )([^,}\n]*)`
-	files, _ := filepath.Glob("../../console/*.go") // the pattern is valid
+	files, _ := filepath.Glob("../../internal/console/*.go") // the pattern is valid
 	for _, file := range slices.DeleteFunc(files, func(name string) bool { return strings.HasSuffix(name, "_test.go") }) {
 		for _, title := range captures(titled, fileText(t, file)) {
 			computed, known := computedTitles[filepath.Base(file)+": "+title]

@@ -17,10 +17,10 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/checkcmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/groupops"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/groupops"
 )
 
 // seededRand returns the same numbers in every run, unless SEED chooses others.

@@ -15,10 +15,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/ops/operr"
 	"github.com/karstlog/karst/karsttest"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/fault"
-	"github.com/karstlog/karst/ops/health"
 )
 
 // droppingProxy is a proxy to the witness's broker that closes a connection at each request with a key.

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	"github.com/karstlog/karst/cmd/kctl/internal/clitest"
 	"github.com/karstlog/karst/karsttest"
 )
 

@@ -10,8 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/ops/recordops/recordtest"
 	"github.com/karstlog/karst/karsttest"
-	"github.com/karstlog/karst/ops/recordops/recordtest"
 )
 
 func TestProtobufWithoutASchemaIDIsDecoded(t *testing.T) {

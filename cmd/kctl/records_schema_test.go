@@ -11,13 +11,13 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/clitest"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	"github.com/karstlog/karst/internal/ops/recordops/recordtest"
+	"github.com/karstlog/karst/internal/ops/schemaops"
+	"github.com/karstlog/karst/internal/schema"
+	"github.com/karstlog/karst/internal/schema/registry/state"
 	"github.com/karstlog/karst/karsttest"
-	"github.com/karstlog/karst/ops/recordops/recordtest"
-	"github.com/karstlog/karst/ops/schemaops"
-	"github.com/karstlog/karst/schema"
-	"github.com/karstlog/karst/schema/registry/state"
 )
 
 func TestRecordsAreEncodedAndDecodedByTheirSchemas(t *testing.T) {

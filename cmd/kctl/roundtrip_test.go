@@ -13,10 +13,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/clitest"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	"github.com/karstlog/karst/internal/ops/recordops/recordtest"
 	"github.com/karstlog/karst/karsttest"
-	"github.com/karstlog/karst/ops/recordops/recordtest"
 )
 
 // testCluster is a broker for this test, or what KCTL_TEST_BOOTSTRAP names.

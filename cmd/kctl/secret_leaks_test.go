@@ -12,9 +12,9 @@ import (
 	"software.sslmate.com/src/go-pkcs12"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/security/certs"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/security/certs"
 )
 
 // canary is part of every secret in these tests.

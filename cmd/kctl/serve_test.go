@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	"github.com/karstlog/karst/cmd/kctl/internal/clitest"
 )
 
 // karst.memory.limit, or --memory-limit, is what the process stays below. The collector aims an eighth lower.

@@ -5,11 +5,11 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/node"
+	"github.com/karstlog/karst/internal/node/configload"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/karsttest"
-	"github.com/karstlog/karst/node"
-	"github.com/karstlog/karst/node/settings"
 )
 
 func TestMinISRFollowsTheReplicationFactor(t *testing.T) {

@@ -13,10 +13,10 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/groupops"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/groupops"
 )
 
 // recently matches the age of something that a test has just done.

@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/pattern"
+	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
 // nextVersion is the release that this source leads to. The workflow that makes a release checks

@@ -6,7 +6,7 @@ import (
 	"maps"
 	"time"
 
-	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/util/humanize"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
 )

@@ -9,10 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/karstlog/karst/internal/uuid"
-	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/storage/diskqueue"
+	"github.com/karstlog/karst/internal/util/uuid"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/iosched"
 )
 
 // Config holds the topic settings that apply to a log. SetConfig replaces it as a whole. Start from DefaultConfig.

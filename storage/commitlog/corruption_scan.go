@@ -7,10 +7,10 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
-	"github.com/karstlog/karst/storage/mark"
+	"github.com/karstlog/karst/storage/incomplete"
 	"github.com/karstlog/karst/storage/producer"
 )
 

@@ -9,10 +9,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/karstlog/karst/internal/uuid"
-	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/storage/diskqueue"
+	"github.com/karstlog/karst/internal/util/uuid"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/iosched"
 	"github.com/karstlog/karst/storage/producer"
 )
 

@@ -21,9 +21,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/karstlog/karst/internal/security/certs/certstest"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/security/certs/certstest"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 

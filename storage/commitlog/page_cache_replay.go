@@ -4,7 +4,7 @@ import (
 	"sort"
 	"time"
 
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/storage/files"
 )
 

@@ -5,9 +5,9 @@ import (
 	"os"
 	"sync/atomic"
 
-	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/storage/diskqueue"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/iosched"
 )
 
 // partitionDir is the directory that holds a log's files, with the callbacks and flags of the log

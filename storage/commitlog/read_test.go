@@ -3,7 +3,7 @@ package commitlog
 import (
 	"testing"
 
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 

@@ -5,7 +5,7 @@ import (
 	"io"
 	"math"
 
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 )
 

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/karstlog/karst/storage/files"
-	"github.com/karstlog/karst/storage/mark"
+	"github.com/karstlog/karst/storage/incomplete"
 )
 
 // reportPossibleLoss marks the log as suspect. The caller may remove the signs of the loss only if

@@ -6,7 +6,7 @@ import (
 
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
-	"github.com/karstlog/karst/storage/mark"
+	"github.com/karstlog/karst/storage/incomplete"
 )
 
 // A hole is a range of offsets whose records a repair has given up. Empty batches, the fillers,

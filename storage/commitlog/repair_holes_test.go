@@ -7,9 +7,9 @@ import (
 
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/incomplete"
 	"github.com/karstlog/karst/storage/internal/fixture"
 	"github.com/karstlog/karst/storage/internal/logtest"
-	"github.com/karstlog/karst/storage/mark"
 )
 
 // Only the log's size shows the loss, because the segment lay among compacted ones.

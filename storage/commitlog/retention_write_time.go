@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/storage/grace"
 )
 

@@ -7,7 +7,7 @@ import (
 	"os"
 	"sort"
 
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/storage/files"
 )
 

@@ -7,7 +7,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/karstlog/karst/internal/testkit/reuse"
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 )
 

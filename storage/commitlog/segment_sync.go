@@ -6,10 +6,10 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/storage/diskqueue"
-	"github.com/karstlog/karst/storage/diskqueue/turns"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/iosched"
+	"github.com/karstlog/karst/storage/iosched/iopolicy"
 )
 
 // syncIfDirty calls do if the dirty flag is set. Writers set the flag after they write, and it is

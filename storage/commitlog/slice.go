@@ -6,8 +6,8 @@ import (
 	"math"
 	"sort"
 
-	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/storage/diskqueue"
+	"github.com/karstlog/karst/internal/util/vfs"
+	"github.com/karstlog/karst/storage/iosched"
 )
 
 // Slice is a range of bytes in a segment's file, as a read returns it. It holds the file open: a

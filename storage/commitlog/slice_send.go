@@ -11,8 +11,8 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/storage/diskqueue/turns"
+	"github.com/karstlog/karst/internal/util/vfs"
+	"github.com/karstlog/karst/storage/iosched/iopolicy"
 )
 
 // tlsChunkBytes is how much of a mapping is loaded at a time for TLS.

@@ -4,8 +4,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/storage/mark"
+	"github.com/karstlog/karst/internal/util/vfs"
+	"github.com/karstlog/karst/storage/incomplete"
 	"github.com/karstlog/karst/storage/producer"
 )
 

@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/vfs"
 )
 
 // Names of the checkpoint files in the root of a log directory, as in Apache Kafka.

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/vfs"
 )
 
 // Read reads a small file whole.

@@ -9,10 +9,10 @@ import (
 	"unicode/utf16"
 	"unicode/utf8"
 
-	"github.com/karstlog/karst/internal/properties"
-	"github.com/karstlog/karst/internal/textfile"
-	"github.com/karstlog/karst/internal/uuid"
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/properties"
+	"github.com/karstlog/karst/internal/util/textfile"
+	"github.com/karstlog/karst/internal/util/uuid"
+	"github.com/karstlog/karst/internal/util/vfs"
 )
 
 // Names of the identity files, as in Apache Kafka.

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // TopicPartition names a partition.

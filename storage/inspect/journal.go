@@ -3,8 +3,8 @@ package inspect
 import (
 	"fmt"
 
-	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/journal"
 )

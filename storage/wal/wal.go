@@ -29,7 +29,7 @@ import (
 	"os"
 	"unsafe"
 
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/vfs"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/storage/files"
 )
 

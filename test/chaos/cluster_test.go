@@ -17,10 +17,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
-	"github.com/karstlog/karst/test/check"
+	"github.com/karstlog/karst/test/internal/check"
 	"github.com/karstlog/karst/test/internal/proc"
 	"github.com/karstlog/karst/test/internal/workload"
 )

@@ -12,8 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/karstlog/karst/internal/groupoffsets"
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/util/groupoffsets"
 )
 
 // committer commits one offset after the other for a group without members.

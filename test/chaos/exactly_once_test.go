@@ -15,9 +15,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/karstlog/karst/internal/groupoffsets"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/test/check"
+	"github.com/karstlog/karst/internal/util/groupoffsets"
+	"github.com/karstlog/karst/test/internal/check"
 	"github.com/karstlog/karst/test/internal/proc"
 	"github.com/karstlog/karst/test/internal/workload"
 )

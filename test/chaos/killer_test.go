@@ -15,7 +15,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
-	"github.com/karstlog/karst/test/check"
+	"github.com/karstlog/karst/test/internal/check"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 

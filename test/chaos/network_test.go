@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/test/check"
+	"github.com/karstlog/karst/test/internal/check"
 	"github.com/karstlog/karst/test/internal/network"
 	"github.com/karstlog/karst/test/internal/proc"
 )

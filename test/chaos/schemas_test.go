@@ -15,9 +15,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/schema/registry/state"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/schema/registry/state"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 

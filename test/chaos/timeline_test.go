@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/karstlog/karst/test/check"
+	"github.com/karstlog/karst/test/internal/check"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 

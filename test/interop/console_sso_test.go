@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/karstlog/karst/security/certs/certstest"
-	"github.com/karstlog/karst/security/sso/ssotest"
+	"github.com/karstlog/karst/internal/security/certs/certstest"
+	"github.com/karstlog/karst/internal/security/sso/ssotest"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 

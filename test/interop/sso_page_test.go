@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/karstlog/karst/security/certs/certstest"
+	"github.com/karstlog/karst/internal/security/certs/certstest"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 

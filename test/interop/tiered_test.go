@@ -16,9 +16,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/karstlog/karst/archive/objects"
-	"github.com/karstlog/karst/archive/objects/objectstest"
-	"github.com/karstlog/karst/archive/objects/objectstest/s3test"
+	"github.com/karstlog/karst/internal/archive/objstore"
+	"github.com/karstlog/karst/internal/archive/objstore/objstoretest"
+	"github.com/karstlog/karst/internal/archive/objstore/objstoretest/s3test"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )

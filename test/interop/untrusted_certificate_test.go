@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/karstlog/karst/internal/security/certs/certstest"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/security/certs/certstest"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 

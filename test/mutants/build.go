@@ -104,10 +104,12 @@ func (b *build) catch(c mutantCheck, passes map[testSelector]bool) (string, erro
 }
 
 // startsProcesses reports whether a package's tests run kctl, which then needs the mutants too.
-func startsProcesses(pkg string) bool { return pkg == "./test/process" || pkg == "./test/crash" }
+func startsProcesses(pkg string) bool {
+	return pkg == "./test/e2e/process" || pkg == "./test/chaos/crash"
+}
 
 // scenarioPackage exist only with the flags of `make stories`.
-const scenarioPackage = "./test/stories"
+const scenarioPackage = "./test/scenario"
 
 // link builds a package with the given go command, unless its binary exists.
 func (b *build) link(binary, pkg string, command ...string) error {

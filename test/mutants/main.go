@@ -14,7 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/karstlog/karst/internal/tasks"
+	"github.com/karstlog/karst/internal/util/tasks"
 )
 
 const patches = "test/mutants/patches"

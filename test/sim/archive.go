@@ -4,10 +4,10 @@ import (
 	"errors"
 	"time"
 
-	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/partition"
-	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/cluster/replication"
+	"github.com/karstlog/karst/internal/archive"
+	"github.com/karstlog/karst/internal/config"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"

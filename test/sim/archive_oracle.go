@@ -10,8 +10,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/archive"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/producer"

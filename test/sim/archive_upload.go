@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/archive"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
@@ -16,7 +16,7 @@ import (
 )
 
 // upload is one step of a partition's archive, from a pointer to the commit of the next: what a job
-// of archive/tier/upload is in the product. Like that, it goes on when its leader is deposed.
+// of internal/archive/tier/upload is in the product. Like that, it goes on when its leader is deposed.
 type upload struct {
 	r         *replica
 	log       commitlog.UploadSource

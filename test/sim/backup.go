@@ -6,11 +6,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/archive"
 )
 
-// backupDriver is the controller's shell around cuts and sweeps: what archive/backup is in the product.
+// backupDriver is the controller's shell around cuts and sweeps: what internal/archive/backup is in the product.
 // It holds no transaction back, so a cut stands on archive.NoTxnEndedBetween alone.
 type backupDriver struct {
 	*activeController

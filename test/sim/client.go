@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/producer"
-	"github.com/karstlog/karst/test/check"
+	"github.com/karstlog/karst/test/internal/check"
 )
 
 // clientHost is the host of the first client; the others follow.

@@ -8,9 +8,9 @@ import (
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/cluster/replication"
 	"github.com/karstlog/karst/storage/commitlog"
-	"github.com/karstlog/karst/storage/mark"
+	"github.com/karstlog/karst/storage/incomplete"
 )
 
 // Each broker compacts its own replicas with the real compactor, at its own times and by its own

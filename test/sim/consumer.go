@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/test/check"
+	"github.com/karstlog/karst/test/internal/check"
 )
 
 // consumer reads its partitions in order, again and again from the start once it has seen the end.

@@ -5,7 +5,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/durability"
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/util/uuid"
 )
 
 // brokerDefault is the karst.durability in the configuration of one run of a broker.

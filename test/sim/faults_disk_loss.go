@@ -7,13 +7,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/karstlog/karst/cluster/partition"
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/cluster/replication"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/incomplete"
 	"github.com/karstlog/karst/storage/inspect"
-	"github.com/karstlog/karst/storage/mark"
 )
 
 // In these worlds any number of disks come back worse, so no replication could keep everything. One

@@ -5,11 +5,11 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/partition"
 	product "github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/cluster/replication"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
-	"github.com/karstlog/karst/storage/mark"
+	"github.com/karstlog/karst/storage/incomplete"
 )
 
 // parkedFetch waits at a leader for something new.

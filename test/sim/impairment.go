@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/controller"
-	"github.com/karstlog/karst/cluster/impair"
+	"github.com/karstlog/karst/cluster/impairment"
 	"github.com/karstlog/karst/cluster/metadata"
 )
 

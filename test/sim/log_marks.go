@@ -6,10 +6,10 @@ import (
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/cluster/replication"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
-	"github.com/karstlog/karst/storage/mark"
+	"github.com/karstlog/karst/storage/incomplete"
 )
 
 // The shell around the marks of logs: what packages storage and replica do in the product.

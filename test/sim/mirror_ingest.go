@@ -6,14 +6,14 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/internal/mirror"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/producer"
 )
 
 // ingester is the shell around one leadership of a copying partition: what packages replica and
-// mirror/link are in the product. The decisions are theirs.
+// internal/mirror are in the product. The decisions are theirs.
 type ingester struct {
 	r         *replica
 	oracle    *mirrorOracle

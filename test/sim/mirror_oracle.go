@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/partition"
-	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/cluster/replication"
+	"github.com/karstlog/karst/internal/mirror"
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/test/check"
+	"github.com/karstlog/karst/test/internal/check"
 )
 
 // A copy has gaps and can be rewound, so it has an oracle of its own:

@@ -6,12 +6,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/internal/mirror"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/producer"
-	"github.com/karstlog/karst/test/check"
+	"github.com/karstlog/karst/test/internal/check"
 )
 
 // SourceOptions make all topics of a world copies of another cluster, which is one real log for

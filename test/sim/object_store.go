@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/archive"
 )
 
 // StoreOptions give a world a store. Compacted topics are backed up, and never tiered.

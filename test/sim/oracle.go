@@ -8,8 +8,8 @@ import (
 	"strconv"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/uuid"
-	"github.com/karstlog/karst/test/check"
+	"github.com/karstlog/karst/internal/util/uuid"
+	"github.com/karstlog/karst/test/internal/check"
 )
 
 // partitionOracle is the oracle for one partition: the records that were committed or acknowledged, and must not be lost.

@@ -6,9 +6,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/karstlog/karst/cluster/agree"
+	"github.com/karstlog/karst/cluster/expiry"
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/config"
 	"github.com/karstlog/karst/storage/grace"
 )
 

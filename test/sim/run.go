@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/uuid"
-	"github.com/karstlog/karst/test/check"
+	"github.com/karstlog/karst/internal/util/uuid"
+	"github.com/karstlog/karst/test/internal/check"
 )
 
 // Result is the outcome of a run.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/cluster/replication"
 )
 
 // confirmWindow is how long a replaced leader may still count as confirmed.

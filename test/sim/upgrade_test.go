@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/cluster/replication"
 	"github.com/karstlog/karst/internal/testkit"
 )
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/karstlog/karst/cluster/impair"
+	"github.com/karstlog/karst/cluster/impairment"
 	"github.com/karstlog/karst/cluster/metadata"
 )
 

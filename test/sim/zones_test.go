@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/karstlog/karst/cluster/impair"
+	"github.com/karstlog/karst/cluster/impairment"
 	"github.com/karstlog/karst/internal/testkit"
 )
 

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/failpoint"
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/util/failpoint"
+	"github.com/karstlog/karst/internal/util/timeutil"
 	"github.com/karstlog/karst/storage/producer"
 	"github.com/karstlog/karst/txn"
 )

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/failing"
-	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/internal/util/taskhealth"
+	"github.com/karstlog/karst/internal/util/timeutil"
 	"github.com/karstlog/karst/txn"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
-	"github.com/karstlog/karst/internal/failing"
-	"github.com/karstlog/karst/internal/tasks"
+	"github.com/karstlog/karst/internal/util/taskhealth"
+	"github.com/karstlog/karst/internal/util/tasks"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/producer"
 	"github.com/karstlog/karst/txn"

@@ -6,7 +6,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
-	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/util/taskhealth"
 	"github.com/karstlog/karst/storage/producer"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
-	"github.com/karstlog/karst/internal/failpoint"
+	"github.com/karstlog/karst/internal/util/failpoint"
 	"github.com/karstlog/karst/txn"
 )
 

@@ -9,8 +9,8 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
-	"github.com/karstlog/karst/internal/tick"
-	"github.com/karstlog/karst/storage/mark"
+	"github.com/karstlog/karst/internal/util/timeutil"
+	"github.com/karstlog/karst/storage/incomplete"
 	"github.com/karstlog/karst/storage/producer"
 	"github.com/karstlog/karst/txn"
 )

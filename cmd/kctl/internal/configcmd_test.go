@@ -4,9 +4,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/clitest"
 	"github.com/karstlog/karst/cmd/kctl/internal/configcmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
 func TestInvalidSettingsAreRejected(t *testing.T) {

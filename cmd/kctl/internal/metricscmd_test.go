@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/clitest"
 	"github.com/karstlog/karst/cmd/kctl/internal/metricscmd"
-	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
 func TestDashboardHasEveryQueryFilledIn(t *testing.T) {

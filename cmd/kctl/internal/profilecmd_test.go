@@ -4,9 +4,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/clitest"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/profilecmd"
-	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
 func TestProfilesAreAddedSwitchedAndDeleted(t *testing.T) {

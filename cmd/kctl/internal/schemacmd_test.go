@@ -3,8 +3,8 @@ package internal_test
 import (
 	"testing"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/clitest"
 	"github.com/karstlog/karst/cmd/kctl/internal/schemacmd"
-	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
 func TestInvalidSchemaCommandsAreRejectedBeforeConnecting(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 	"regexp"
 	"testing"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/clitest"
 	"github.com/karstlog/karst/cmd/kctl/internal/servecmd"
-	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
 func TestServeFlagsSetTheirSettings(t *testing.T) {

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/clitest"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/filecmd"
-	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	"github.com/karstlog/karst/cmd/kctl/internal/storagecmd"
 )
 
 func TestDumpDistinguishesIntactAndCorruptFiles(t *testing.T) {

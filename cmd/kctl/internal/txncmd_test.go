@@ -3,7 +3,7 @@ package internal_test
 import (
 	"testing"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	"github.com/karstlog/karst/cmd/kctl/internal/clitest"
 	"github.com/karstlog/karst/cmd/kctl/internal/txncmd"
 )
 

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
 // Network connects processes. One lock guards all of it.

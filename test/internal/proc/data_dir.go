@@ -13,7 +13,7 @@ import (
 	"syscall"
 
 	"github.com/karstlog/karst/internal/testkit/backdate"
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/inspect"
 )

@@ -20,8 +20,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/karstlog/karst/internal/security/certs/certstest"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/security/certs/certstest"
 )
 
 // processTimeout is how long a broker may take to come up or to end. It is far more than it needs: the machine may be busy.

@@ -18,7 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/test/check"
+	"github.com/karstlog/karst/test/internal/check"
 )
 
 // Load is clients at work, and the history of what they did and saw.

@@ -13,9 +13,9 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/pattern"
-	"github.com/karstlog/karst/internal/properties"
-	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/util/lazyregexp"
+	"github.com/karstlog/karst/internal/util/properties"
 )
 
 // A client file was written for a Java client or for librdkafka, and must mean here what it means

@@ -13,8 +13,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/security/clientauth"
 	"github.com/karstlog/karst/protocol/rawconn"
-	"github.com/karstlog/karst/security/dial"
 )
 
 const (

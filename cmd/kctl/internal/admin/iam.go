@@ -9,8 +9,8 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/security/awskeys"
-	"github.com/karstlog/karst/security/dial"
+	"github.com/karstlog/karst/internal/security/awskeys"
+	"github.com/karstlog/karst/internal/security/clientauth"
 )
 
 // addIAM takes the options of MSK's login module. It refuses all others that could choose an

@@ -5,9 +5,9 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/internal/hostedtest"
-	"github.com/karstlog/karst/security/certs/certstest"
-	"github.com/karstlog/karst/security/dial"
+	"github.com/karstlog/karst/internal/security/certs/certstest"
+	"github.com/karstlog/karst/internal/security/clientauth"
+	"github.com/karstlog/karst/internal/testkit/managedkafka"
 )
 
 func TestAuthenticationWorksOrReportsUnsupportedSettings(t *testing.T) {

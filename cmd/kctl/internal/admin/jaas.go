@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/internal/pattern"
-	"github.com/karstlog/karst/security/sasl"
+	"github.com/karstlog/karst/internal/security/sasl"
+	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
 var jaasToken = lazyregexp.New(`(?s)/\*.*?\*/|//[^\n]*|"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|[^\s=;"']+|\S`)

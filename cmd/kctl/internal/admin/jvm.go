@@ -9,10 +9,10 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/pattern"
-	"github.com/karstlog/karst/internal/textfile"
-	"github.com/karstlog/karst/security/dial"
-	"github.com/karstlog/karst/security/sasl"
+	"github.com/karstlog/karst/internal/security/clientauth"
+	"github.com/karstlog/karst/internal/security/sasl"
+	"github.com/karstlog/karst/internal/util/lazyregexp"
+	"github.com/karstlog/karst/internal/util/textfile"
 )
 
 // Kafka's tools also take a login and a trust store from system properties of the JVM, which their

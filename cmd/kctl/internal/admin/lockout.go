@@ -7,9 +7,9 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/security/dial"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/security/clientauth"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 // LockoutFlag is for a command that calls RunAccessChange.

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/internal/pattern"
-	"github.com/karstlog/karst/security/dial"
+	"github.com/karstlog/karst/internal/security/clientauth"
+	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
 // A Java client's file can name classes that make its login, and kctl can run none of them. Many

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/security/dial"
+	"github.com/karstlog/karst/internal/security/clientauth"
 )
 
 // addOAuth adds the token, or the way to get one, configured as for Kafka's Java client or for librdkafka.

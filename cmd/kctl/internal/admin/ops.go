@@ -13,9 +13,9 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/health"
-	"github.com/karstlog/karst/ops/partitionops"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/ops/partitionops"
 )
 
 // Ops returns the client for package ops, whose operations kctl shares with the console.

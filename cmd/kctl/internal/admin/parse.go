@@ -10,8 +10,8 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/ops"
 )
 
 // ParseResource takes "topic orders", "broker 1" or "broker default" off the arguments.

@@ -10,10 +10,10 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/owner"
+	"github.com/karstlog/karst/cmd/kctl/internal/fileowner"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/textfile"
-	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/internal/util/textfile"
+	"github.com/karstlog/karst/internal/util/vfs"
 )
 
 // Profiles is a file of named clusters: a project's .kctl.yaml, or the user's config.yaml.

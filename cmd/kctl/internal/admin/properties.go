@@ -14,8 +14,8 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/textfile"
-	"github.com/karstlog/karst/security/dial"
+	"github.com/karstlog/karst/internal/security/clientauth"
+	"github.com/karstlog/karst/internal/util/textfile"
 )
 
 // Properties are client properties as Kafka's and librdkafka's clients name them.

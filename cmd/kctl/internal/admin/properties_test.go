@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/security/certs/certstest"
-	"github.com/karstlog/karst/security/dial"
+	"github.com/karstlog/karst/internal/security/certs/certstest"
+	"github.com/karstlog/karst/internal/security/clientauth"
 )
 
 func TestSecurityPropertiesBecomeOptions(t *testing.T) {
@@ -135,7 +135,7 @@ func TestCAPropertiesBehaveAsInJavaAndLibrdkafka(t *testing.T) {
 	}{
 		{"ssl.ca.location", "probe", 0},
 		{"ssl.ca.location", dir, 1},
-		{"ssl.truststore.location", "../../../../security/certs/testdata/java/chain.p12", 1},
+		{"ssl.truststore.location", "../../../../internal/security/certs/testdata/java/chain.p12", 1},
 	} {
 		s, err := (&Properties{Values: map[string]string{c.name: c.value, "ssl.truststore.password": "secret"}}).resolveTLS()
 		if n := strings.Count(s[clientauth.TrustedCAs], "BEGIN"); err != nil || n != c.certificates {

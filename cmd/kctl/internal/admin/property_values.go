@@ -11,7 +11,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/security/dial"
+	"github.com/karstlog/karst/internal/security/clientauth"
 )
 
 // franz-go accepts narrower ranges than Java and librdkafka. A file that is valid for those clients

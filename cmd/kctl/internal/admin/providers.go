@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/properties"
-	"github.com/karstlog/karst/internal/providers"
-	"github.com/karstlog/karst/security/dial"
+	"github.com/karstlog/karst/internal/security/clientauth"
+	"github.com/karstlog/karst/internal/util/configprovider"
+	"github.com/karstlog/karst/internal/util/properties"
 )
 
 // DefaultProviders declares Kafka's config providers under their usual names, unless the file

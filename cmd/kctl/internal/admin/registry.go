@@ -7,7 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/ops/schemaops"
+	"github.com/karstlog/karst/internal/ops/schemaops"
 )
 
 // RegistryFlag returns the flag that gives the address of a schema registry.

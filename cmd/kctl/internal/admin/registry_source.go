@@ -12,10 +12,10 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/providers"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/schemaops"
-	"github.com/karstlog/karst/security/dial"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/schemaops"
+	"github.com/karstlog/karst/internal/security/clientauth"
+	"github.com/karstlog/karst/internal/util/configprovider"
 )
 
 // The properties with which serializers reach a registry. Each may have the prefix.

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
-	"github.com/karstlog/karst/security/certs/certstest"
+	"github.com/karstlog/karst/cmd/kctl/internal/clitest"
+	"github.com/karstlog/karst/internal/security/certs/certstest"
 )
 
 func TestSourceRegistryCredentials(t *testing.T) {

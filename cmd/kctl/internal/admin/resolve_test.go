@@ -5,8 +5,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/karstlog/karst/security/certs/certstest"
-	"github.com/karstlog/karst/security/dial"
+	"github.com/karstlog/karst/internal/security/certs/certstest"
+	"github.com/karstlog/karst/internal/security/clientauth"
 )
 
 func TestResolvedSettingsContainNoFileReferences(t *testing.T) {

@@ -15,9 +15,9 @@ import (
 	"syscall"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/internal/textfile"
-	"github.com/karstlog/karst/security/certs"
-	"github.com/karstlog/karst/security/dial"
+	"github.com/karstlog/karst/internal/security/certs"
+	"github.com/karstlog/karst/internal/security/clientauth"
+	"github.com/karstlog/karst/internal/util/textfile"
 )
 
 // TLSConfig builds the client's TLS settings from the ssl.* properties.

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
-	"github.com/karstlog/karst/security/dial"
+	"github.com/karstlog/karst/internal/security/clientauth"
 )
 
 // The properties that kctl's client obeys in only one of its roles, separated by spaces.

@@ -16,10 +16,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/internal/pattern"
-	"github.com/karstlog/karst/internal/textfile"
-	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/util/lazyregexp"
+	"github.com/karstlog/karst/internal/util/textfile"
 )
 
 // manifest is one document that apply reads, or that export writes. A field is a yaml.Node where

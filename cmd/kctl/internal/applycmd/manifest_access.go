@@ -12,9 +12,9 @@ import (
 
 	"go.yaml.in/yaml/v4"
 
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/aclrules"
-	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/aclrules"
+	"github.com/karstlog/karst/internal/security/acl"
 )
 
 type manifestUser struct {

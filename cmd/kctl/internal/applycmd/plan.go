@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/configops"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/configops"
 )
 
 // cluster is a client with the command's context, which has no deadline.

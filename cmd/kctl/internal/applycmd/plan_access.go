@@ -6,10 +6,10 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/fault"
-	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/operr"
+	"github.com/karstlog/karst/internal/security/acl"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 // principals returns those that the sections users and acls name. --prune touches no others.

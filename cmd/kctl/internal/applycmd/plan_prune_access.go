@@ -12,10 +12,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/fault"
-	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/operr"
+	"github.com/karstlog/karst/internal/security/acl"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 // Access that no file mentions was either deleted from the files, or belongs to another team's

@@ -12,10 +12,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/launch"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/node/settings"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/archiveops"
-	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/internal/node/configload"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/archiveops"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 // Command is `kctl backup`.

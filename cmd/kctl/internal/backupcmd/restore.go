@@ -14,10 +14,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/archiveops"
-	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/archiveops"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 func restoreCommand(s *ui.Session) *cli.Command {

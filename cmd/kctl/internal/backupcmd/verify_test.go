@@ -11,8 +11,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/ops/fault"
-	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/internal/ops/operr"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 // expiringBackups lists three points, of which these are gone when they are read.

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	"github.com/karstlog/karst/cmd/kctl/internal/clitest"
 )
 
 func TestInvalidBenchmarkFlagsAreRejected(t *testing.T) {

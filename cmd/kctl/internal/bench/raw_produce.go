@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
-	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/protocol/batch"
 )
 

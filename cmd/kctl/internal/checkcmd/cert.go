@@ -19,8 +19,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/security/certs"
-	"github.com/karstlog/karst/security/dial"
+	"github.com/karstlog/karst/internal/security/certs"
+	"github.com/karstlog/karst/internal/security/clientauth"
 )
 
 func checkCertCommand(s *ui.Session) *cli.Command {

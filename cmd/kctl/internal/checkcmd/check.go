@@ -21,8 +21,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/security/certs"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/security/certs"
 )
 
 // Critical is the Nagios exit status of a failed check.

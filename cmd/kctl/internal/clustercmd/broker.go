@@ -11,9 +11,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/brokerops"
-	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/brokerops"
+	"github.com/karstlog/karst/internal/ops/health"
 )
 
 func BrokerCommand(s *ui.Session) *cli.Command {

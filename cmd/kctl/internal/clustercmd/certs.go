@@ -20,9 +20,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/internal/pattern"
-	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/util/lazyregexp"
+	"github.com/karstlog/karst/internal/util/vfs"
 )
 
 // brokerPropertiesTemplate is the server.properties of a broker; DIR stands for its directory.

@@ -17,8 +17,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/ops/health"
-	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 func Command(s *ui.Session) *cli.Command {

@@ -5,9 +5,9 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/ops/brokerops"
-	"github.com/karstlog/karst/ops/health"
-	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/internal/ops/brokerops"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 func TestRejectionIsClassifiedByErrorCode(t *testing.T) {

@@ -10,12 +10,12 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/internal/tick"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/health"
-	"github.com/karstlog/karst/ops/partitionops"
-	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/ops/partitionops"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/internal/util/timeutil"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 // printStranded lists the replicas that cannot move off a broker. Consecutive partitions of a

@@ -11,8 +11,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/internal/tick"
-	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
 // This file has what the hooks of the Helm chart need, because the image has no shell.

@@ -19,14 +19,14 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/launch"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/node"
-	"github.com/karstlog/karst/node/settings"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/brokerops"
-	"github.com/karstlog/karst/ops/health"
-	"github.com/karstlog/karst/ops/partitionops"
-	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/internal/node"
+	"github.com/karstlog/karst/internal/node/configload"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/brokerops"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/ops/partitionops"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 func brokerArgument(c *cli.Context) (int32, error) {

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/internal/ops"
 )
 
 // brokerChange is what a command has done to a broker, or would do.

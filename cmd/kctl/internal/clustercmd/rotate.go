@@ -17,10 +17,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/tick"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/health"
-	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/util/timeutil"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 func clusterRotateCommand(s *ui.Session) *cli.Command {

@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/security/certs"
+	"github.com/karstlog/karst/internal/security/certs"
+	"github.com/karstlog/karst/internal/util/vfs"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 // A secret that all brokers share is replaced in three steps, and any two brokers that are at most

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/karstlog/karst/ops/health"
-	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 // brokerFiles is what a broker's directory holds after a step.

@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/node/settings"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/node/configload"
 )
 
 // A broker that was configured by hand is adopted from the file HOST.adopt, into which the operator

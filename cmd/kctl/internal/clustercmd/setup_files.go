@@ -10,10 +10,10 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/security/firstusers"
+	"github.com/karstlog/karst/internal/archive/objstore"
+	"github.com/karstlog/karst/internal/security/firstusers"
+	"github.com/karstlog/karst/internal/util/vfs"
 )
 
 const (

@@ -14,8 +14,8 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/internal/pattern"
-	"github.com/karstlog/karst/security/certs"
+	"github.com/karstlog/karst/internal/security/certs"
+	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
 // inventory is what the runs of `kctl cluster setup` remember.

@@ -14,11 +14,11 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/internal/properties"
-	"github.com/karstlog/karst/internal/providers"
-	"github.com/karstlog/karst/node/settings"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/node/configload"
+	"github.com/karstlog/karst/internal/util/configprovider"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/internal/util/properties"
 )
 
 const (

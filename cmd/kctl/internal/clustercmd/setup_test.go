@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
-	"github.com/karstlog/karst/security/firstusers"
+	"github.com/karstlog/karst/cmd/kctl/internal/clitest"
+	"github.com/karstlog/karst/internal/security/firstusers"
 )
 
 const (

@@ -4,7 +4,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/internal/ops"
 )
 
 // RunChange carries a change out as the command's flags say, and returns its status. No action

@@ -8,8 +8,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/internal/pattern"
-	"github.com/karstlog/karst/internal/spelling"
+	"github.com/karstlog/karst/internal/util/lazyregexp"
+	"github.com/karstlog/karst/internal/util/spelling"
 )
 
 // UnneededPrefix begins the hint for a flag that asks for what the command does by default.

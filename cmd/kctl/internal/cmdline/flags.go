@@ -8,7 +8,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
-	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/config"
 )
 
 // ConfigPairs reads repeated -c KEY=VALUE.

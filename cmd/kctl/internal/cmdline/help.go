@@ -10,7 +10,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/pattern"
+	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
 const (

@@ -9,8 +9,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/internal/pattern"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
 // synonyms are the words that other tools use for kctl's commands.

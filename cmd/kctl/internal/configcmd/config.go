@@ -14,9 +14,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/util/humanize"
 )
 
 func Command(s *ui.Session) *cli.Command {

@@ -13,8 +13,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/launch"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/node/settings"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/node/configload"
 )
 
 func optionColumns() []output.Column[config.Option] {

@@ -15,7 +15,7 @@ import (
 )
 
 // A fix that nobody has tried does not work. So each finding either has a test that follows its fix
-// on broker processes (package test/advice), or stands in one of the two lists below.
+// on broker processes (package test/e2e/doctorfixes), or stands in one of the two lists below.
 
 // noCommand has the findings whose fix has no kctl command that changes something, with what the
 // user does instead.
@@ -37,9 +37,9 @@ var noCommand = map[string]string{
 	"crl-outdated":          "get the list from its authority",
 	"listener-unusable":     "choose a host name and restart",
 	"disk-size-unknown":     "watch the disk by other means; the finding stays",
-	"background-failing":    "remove the cause that the evidence names; package test/background does",
+	"background-failing":    "remove the cause that the evidence names; package test/e2e/taskfailures does",
 	"memory-over-limit":     "raise the limit, or delete what the user can do without",
-	"registry-full":         "raise the limit, or choose the subjects to delete; package test/background does",
+	"registry-full":         "raise the limit, or choose the subjects to delete; package test/e2e/taskfailures does",
 	"replica-ahead":         "stop the leader, if it does not hand over",
 	"several-clusters":      "move data directories; TestAccidentallySplitClusterIsReportedAndFixed does",
 	"broker-alone":          "move data directories; TestAccidentallySplitClusterIsReportedAndFixed does",

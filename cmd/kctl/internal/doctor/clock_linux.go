@@ -3,7 +3,7 @@ package doctor
 import (
 	"golang.org/x/sys/unix"
 
-	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/internal/ops/health"
 )
 
 // unsynchronisedClockFinding returns a finding if the kernel's clock is not synchronised.

@@ -3,7 +3,7 @@
 package doctor
 
 import (
-	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/internal/ops/health"
 )
 
 // unsynchronisedClockFinding finds nothing: only Linux is asked for the state of its clock.

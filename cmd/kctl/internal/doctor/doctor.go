@@ -21,11 +21,11 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/fault"
-	"github.com/karstlog/karst/ops/health"
-	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/ops/operr"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 func findingColumns() []output.Column[health.Finding] {

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/karstlog/karst/ops/health"
-	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 func TestDoctorChecksFileSystemTypeAndMountOptions(t *testing.T) {

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/util/vfs"
 )
 
 // minOpenFiles and minMapCount are the numbers of file descriptors and memory maps that a broker

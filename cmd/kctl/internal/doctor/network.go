@@ -12,9 +12,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/fault"
-	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/ops/operr"
 )
 
 func checkReachable(x *localEnv) (out []health.Finding) {

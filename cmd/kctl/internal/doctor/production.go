@@ -1,6 +1,6 @@
 package doctor
 
-import "github.com/karstlog/karst/ops/health"
+import "github.com/karstlog/karst/internal/ops/health"
 
 // uncheckableItems names what doctor cannot see of the checklist for production. Unlike
 // health.NotCheckedID, these are there at every run, so they fail nothing.

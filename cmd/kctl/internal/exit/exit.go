@@ -13,7 +13,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/internal/ops/operr"
 )
 
 // The exit statuses. Scripts depend on them; they never change their meaning.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/internal/ops/operr"
 )
 
 func TestOperationErrorsMapToExitStatuses(t *testing.T) {

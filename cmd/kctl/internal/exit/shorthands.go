@@ -1,6 +1,6 @@
 package exit
 
-import "github.com/karstlog/karst/ops/fault"
+import "github.com/karstlog/karst/internal/ops/operr"
 
 // Commands build their errors with package operr, as package ops does. These shorthands save the
 // commands a second import.

@@ -3,7 +3,7 @@ package exit
 import (
 	"strings"
 
-	"github.com/karstlog/karst/internal/spelling"
+	"github.com/karstlog/karst/internal/util/spelling"
 )
 
 // DidYouMean returns a suggestion of the most similar known word, to append to an error message. It

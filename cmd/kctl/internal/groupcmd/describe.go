@@ -17,10 +17,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/internal/tick"
-	"github.com/karstlog/karst/ops/groupops"
-	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/internal/ops/groupops"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/internal/util/timeutil"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 func groupDetailColumns() []output.Column[groupops.ConsumerGroup] {

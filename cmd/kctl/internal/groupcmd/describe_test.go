@@ -4,7 +4,7 @@ import (
 	"context"
 	"testing"
 
-	"github.com/karstlog/karst/ops/groupops"
+	"github.com/karstlog/karst/internal/ops/groupops"
 )
 
 func TestWaitReportsTheLastCompleteMeasurementAtItsDeadline(t *testing.T) {

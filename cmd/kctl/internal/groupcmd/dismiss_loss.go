@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/ops/groupops"
+	"github.com/karstlog/karst/internal/ops/groupops"
 )
 
 type lossRow struct {

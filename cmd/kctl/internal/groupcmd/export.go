@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/offsetsfile"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/ops/groupops"
+	"github.com/karstlog/karst/internal/ops/groupops"
 )
 
 func groupExportCommand(s *ui.Session) *cli.Command {

@@ -3,8 +3,8 @@ package groupcmd
 import (
 	"testing"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
-	"github.com/karstlog/karst/ops/groupops"
+	"github.com/karstlog/karst/cmd/kctl/internal/clitest"
+	"github.com/karstlog/karst/internal/ops/groupops"
 )
 
 func TestInvalidGroupArgumentsAreRejected(t *testing.T) {

@@ -17,10 +17,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/leash"
-	"github.com/karstlog/karst/internal/tick"
-	"github.com/karstlog/karst/ops/groupops"
-	"github.com/karstlog/karst/ops/jobs"
+	"github.com/karstlog/karst/internal/ops/groupops"
+	"github.com/karstlog/karst/internal/ops/shareworker"
+	"github.com/karstlog/karst/internal/util/subprocess"
+	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
 const (

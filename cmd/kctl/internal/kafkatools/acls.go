@@ -10,11 +10,11 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/internal/pattern"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/aclrules"
-	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/aclrules"
+	"github.com/karstlog/karst/internal/security/acl"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
 func aclsTool() Tool {

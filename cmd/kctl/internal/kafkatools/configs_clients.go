@@ -12,10 +12,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/javanum"
-	"github.com/karstlog/karst/internal/pattern"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/security/scram"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/security/scram"
+	"github.com/karstlog/karst/internal/util/javanum"
+	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
 // quotaTypes maps the tool's entity types to the protocol's.

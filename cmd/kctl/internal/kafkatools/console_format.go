@@ -9,7 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/karstlog/karst/internal/javanum"
+	"github.com/karstlog/karst/internal/util/javanum"
 )
 
 // consoleFormat writes records as Kafka's DefaultMessageFormatter does. Without fields it writes

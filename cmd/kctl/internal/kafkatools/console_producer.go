@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/textfile"
+	"github.com/karstlog/karst/internal/util/textfile"
 )
 
 func consoleProducerTool(*ui.Session) Tool {

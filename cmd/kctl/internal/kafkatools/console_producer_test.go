@@ -6,7 +6,7 @@ import (
 	"testing"
 	"testing/iotest"
 
-	clitest "github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	"github.com/karstlog/karst/cmd/kctl/internal/clitest"
 )
 
 func TestConsoleProducerSplitsLinesLikeJava(t *testing.T) {

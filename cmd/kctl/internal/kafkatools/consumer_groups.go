@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
-	"github.com/karstlog/karst/ops/groupops"
+	"github.com/karstlog/karst/internal/ops/groupops"
 )
 
 func consumerGroupsTool() Tool {

@@ -22,9 +22,9 @@ import (
 
 	"github.com/karstlog/karst"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/groupops"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/groupops"
 )
 
 // inputFiles are the files and inputs that the command lines name.

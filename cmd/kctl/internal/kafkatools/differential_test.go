@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/clitest"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	clitest "github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
 // Kafka's own tools are the referee of ours. Both get the same command line and the same broker, so

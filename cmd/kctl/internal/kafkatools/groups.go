@@ -14,8 +14,8 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/ops/groupops"
-	"github.com/karstlog/karst/ops/partitionops"
+	"github.com/karstlog/karst/internal/ops/groupops"
+	"github.com/karstlog/karst/internal/ops/partitionops"
 )
 
 // groupTool is what differs between kafka-consumer-groups, kafka-share-groups and kafka-streams-groups.

@@ -15,9 +15,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/offsetsfile"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/internal/timetext"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/groupops"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/groupops"
+	"github.com/karstlog/karst/internal/util/timeparse"
 )
 
 func (t groupTool) resetOffsets(ctx context.Context, a *toolCall, l *admin.Client, names []string, topics topicChoice) error {

@@ -13,8 +13,8 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/internal/tick"
-	"github.com/karstlog/karst/ops/partitionops"
+	"github.com/karstlog/karst/internal/ops/partitionops"
+	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
 // startDirMoves starts moves between log directories. It retries for replicas that a reassignment

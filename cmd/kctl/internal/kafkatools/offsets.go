@@ -18,9 +18,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/timetext"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/configops"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/configops"
+	"github.com/karstlog/karst/internal/util/timeparse"
 )
 
 func getOffsetsTool(*ui.Session) Tool {

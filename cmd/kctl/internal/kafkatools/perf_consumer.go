@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/internal/groupstart"
+	"github.com/karstlog/karst/internal/util/startoffsets"
 )
 
 func consumerPerfTool() Tool {

@@ -19,7 +19,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/internal/ops"
 )
 
 const perfAbout = "Compatible with the Apache Kafka tool of the same name. It uses the franz-go client, so compare " +

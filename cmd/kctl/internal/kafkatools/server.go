@@ -12,7 +12,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/launch"
-	"github.com/karstlog/karst/node/settings"
+	"github.com/karstlog/karst/internal/node/configload"
 )
 
 func serverStartTool() Tool {

@@ -3,7 +3,7 @@ package kafkatools
 import (
 	"fmt"
 
-	"github.com/karstlog/karst/ops/groupops"
+	"github.com/karstlog/karst/internal/ops/groupops"
 )
 
 func shareGroupsTool() Tool {

@@ -9,11 +9,11 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/launch"
-	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/internal/uuid"
-	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/node/settings"
-	"github.com/karstlog/karst/security/firstusers"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/node/configload"
+	"github.com/karstlog/karst/internal/security/firstusers"
+	"github.com/karstlog/karst/internal/util/uuid"
+	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/storage/files"
 )
 

@@ -8,9 +8,9 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/internal/pattern"
-	"github.com/karstlog/karst/security/firstusers"
-	"github.com/karstlog/karst/security/scram"
+	"github.com/karstlog/karst/internal/security/firstusers"
+	"github.com/karstlog/karst/internal/security/scram"
+	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
 var (

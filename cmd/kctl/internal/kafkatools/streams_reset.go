@@ -14,8 +14,8 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/offsetsfile"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/groupops"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/groupops"
 )
 
 func streamsResetTool() Tool {

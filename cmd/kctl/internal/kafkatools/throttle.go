@@ -9,8 +9,8 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/partitionops"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/partitionops"
 )
 
 // setThrottles throttles new and running reassignments, and moves between log directories. A negative rate sets no limit.

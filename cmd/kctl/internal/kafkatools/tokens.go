@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/ops/aclrules"
+	"github.com/karstlog/karst/internal/ops/aclrules"
 )
 
 const tokenDate = "2006-01-02T15:04"

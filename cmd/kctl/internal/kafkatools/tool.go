@@ -19,7 +19,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/internal/ops/operr"
 )
 
 // An Tool is one of Apache Kafka's command-line tools under its own name, with its own flags, output and exit status, so

@@ -18,11 +18,11 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/configops"
-	"github.com/karstlog/karst/ops/fault"
-	"github.com/karstlog/karst/ops/partitionops"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/configops"
+	"github.com/karstlog/karst/internal/ops/operr"
+	"github.com/karstlog/karst/internal/ops/partitionops"
 )
 
 func topicsTool(*ui.Session) Tool {

@@ -9,9 +9,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/node"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/node"
+	"github.com/karstlog/karst/internal/util/humanize"
 )
 
 // banner is the message at a broker's start: what is running, and which commands to try next.

@@ -6,9 +6,9 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/node/migrate"
-	"github.com/karstlog/karst/node/settings"
+	"github.com/karstlog/karst/internal/node/configload"
+	"github.com/karstlog/karst/internal/node/kafkaimport"
+	"github.com/karstlog/karst/internal/util/vfs"
 )
 
 // PlanImport plans an import of Kafka's data with these settings, and prints the warnings and

@@ -17,10 +17,10 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/node"
-	"github.com/karstlog/karst/node/settings"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/node"
+	"github.com/karstlog/karst/internal/node/configload"
+	"github.com/karstlog/karst/internal/util/vfs"
 )
 
 // LoadBroker reads a broker's settings. If they have errors, it prints the warnings too, so that

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/node/settings"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/node/configload"
 )
 
 // What the broker logs, and how it is written, is as karst.log.level and karst.log.format say.

@@ -7,7 +7,7 @@ import (
 	"runtime/debug"
 	"time"
 
-	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/internal/util/memory"
 )
 
 // tuneMemory sets Go's memory limit, a little below the one for the process. The default is 60% of the cgroup's limit,

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/util/memory"
 )
 
 func TestMemoryIsReleasedOnceAfterEachGrowth(t *testing.T) {

@@ -9,11 +9,11 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/mirror"
-	"github.com/karstlog/karst/ops/mirrorops/rawlog"
-	"github.com/karstlog/karst/ops/mirrorops/verify"
-	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/internal/mirror"
+	"github.com/karstlog/karst/internal/ops/mirrorops/rawlog"
+	"github.com/karstlog/karst/internal/ops/mirrorops/verify"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 // clusterPair holds a mirror's settings and the clients of its two clusters, for commands that

@@ -16,12 +16,12 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/mirror"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/mirrorops"
-	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/security/dial"
+	"github.com/karstlog/karst/internal/mirror"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/mirrorops"
+	"github.com/karstlog/karst/internal/security/clientauth"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 // filterFlags are the short forms of the most used settings.

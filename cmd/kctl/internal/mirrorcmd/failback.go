@@ -14,13 +14,13 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/mirrorops"
-	"github.com/karstlog/karst/ops/mirrorops/back"
-	"github.com/karstlog/karst/ops/mirrorops/rawlog"
-	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/security/dial"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/mirrorops"
+	"github.com/karstlog/karst/internal/ops/mirrorops/failback"
+	"github.com/karstlog/karst/internal/ops/mirrorops/rawlog"
+	"github.com/karstlog/karst/internal/security/clientauth"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 func failbackCommand(s *ui.Session) *cli.Command {

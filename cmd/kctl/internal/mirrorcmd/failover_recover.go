@@ -15,10 +15,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/mirror"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/mirrorops"
-	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/internal/mirror"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/mirrorops"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 // A failover and a recovery can lose records. Both show what is lost and ask before they act.

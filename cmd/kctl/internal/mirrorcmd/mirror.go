@@ -8,8 +8,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/mirror"
-	"github.com/karstlog/karst/ops/mirrorops"
+	"github.com/karstlog/karst/internal/mirror"
+	"github.com/karstlog/karst/internal/ops/mirrorops"
 )
 
 // Command is `kctl mirror`.

@@ -3,8 +3,8 @@ package mirrorcmd
 import (
 	"testing"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
-	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/cmd/kctl/internal/clitest"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 func TestInvalidMirrorArgumentsAreRejectedBeforeConnecting(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/ops/mirrorops"
-	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/internal/ops/mirrorops"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 // missingColumn is the key with what clients will miss here. Tables have lines instead.

@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/mirrorconfig"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/security/dial"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/security/clientauth"
 )
 
 // sourceFlags say how to reach the source. The usual connection flags name the cluster with the

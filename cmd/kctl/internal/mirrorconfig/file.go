@@ -15,11 +15,11 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/properties"
-	"github.com/karstlog/karst/internal/providers"
-	"github.com/karstlog/karst/internal/textfile"
-	"github.com/karstlog/karst/mirror"
-	"github.com/karstlog/karst/security/dial"
+	"github.com/karstlog/karst/internal/mirror"
+	"github.com/karstlog/karst/internal/security/clientauth"
+	"github.com/karstlog/karst/internal/util/configprovider"
+	"github.com/karstlog/karst/internal/util/properties"
+	"github.com/karstlog/karst/internal/util/textfile"
 )
 
 // filterNames are the settings that choose what a mirror copies.

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
-	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/cmd/kctl/internal/clitest"
+	"github.com/karstlog/karst/internal/mirror"
 )
 
 func TestFileFiltersNeverSelectMoreThanWritten(t *testing.T) {

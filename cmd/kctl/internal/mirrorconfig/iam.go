@@ -5,7 +5,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/security/dial"
+	"github.com/karstlog/karst/internal/security/clientauth"
 )
 
 // resolveAWSProfile replaces the name of an AWS profile by its access key, since a broker reads no

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/karstlog/karst/internal/hostedtest"
-	"github.com/karstlog/karst/security/certs/certstest"
-	"github.com/karstlog/karst/security/dial"
+	"github.com/karstlog/karst/internal/security/certs/certstest"
+	"github.com/karstlog/karst/internal/security/clientauth"
+	"github.com/karstlog/karst/internal/testkit/managedkafka"
 )
 
 func TestMirrorStoresOnlyPermanentKeysFromNamedAWSProfile(t *testing.T) {

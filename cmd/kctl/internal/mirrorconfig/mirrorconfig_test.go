@@ -8,8 +8,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/text/encoding/unicode"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
-	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/cmd/kctl/internal/clitest"
+	"github.com/karstlog/karst/internal/mirror"
 )
 
 // read returns the settings of a new mirror "old", and the warnings or the error.

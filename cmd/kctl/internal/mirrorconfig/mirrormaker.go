@@ -8,10 +8,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/karstlog/karst/internal/properties"
-	"github.com/karstlog/karst/internal/providers"
-	"github.com/karstlog/karst/mirror"
-	"github.com/karstlog/karst/security/dial"
+	"github.com/karstlog/karst/internal/mirror"
+	"github.com/karstlog/karst/internal/security/clientauth"
+	"github.com/karstlog/karst/internal/util/configprovider"
+	"github.com/karstlog/karst/internal/util/properties"
 )
 
 // A file of MirrorMaker 2 describes several clusters and the flows between them, and a setting can

@@ -3,7 +3,7 @@ package mirrorconfig
 import (
 	"testing"
 
-	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/internal/mirror"
 )
 
 func TestMirrorMakerFileNeverCopiesClusterOrWildcardACLs(t *testing.T) {

@@ -13,9 +13,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/mirror"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/security/dial"
+	"github.com/karstlog/karst/internal/mirror"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/security/clientauth"
 )
 
 // Set takes one KEY=VALUE of the command line.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/util/humanize"
 )
 
 // JoinInts writes broker ids: 1,2,3.

@@ -20,8 +20,8 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/textfile"
-	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/util/textfile"
 )
 
 // Column is one property of the rows that a command prints: a key in json, yaml, csv and templates,

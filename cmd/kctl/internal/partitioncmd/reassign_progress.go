@@ -6,8 +6,8 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/internal/tick"
-	"github.com/karstlog/karst/ops/partitionops"
+	"github.com/karstlog/karst/internal/ops/partitionops"
+	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
 // measure sets the progress of running moves. It takes two samples, to find their rates.

@@ -3,7 +3,7 @@ package recordio
 import (
 	"bytes"
 
-	"github.com/karstlog/karst/internal/textfile"
+	"github.com/karstlog/karst/internal/util/textfile"
 )
 
 // WarnOfByteOrderMark warns if line number n begins with the mark, as where files were joined.

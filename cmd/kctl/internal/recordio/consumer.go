@@ -12,9 +12,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/groupstart"
-	"github.com/karstlog/karst/internal/transient"
-	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/util/retriable"
+	"github.com/karstlog/karst/internal/util/startoffsets"
 )
 
 // IsolationLevel returns the level that --isolation or the client properties set, or else byDefault.

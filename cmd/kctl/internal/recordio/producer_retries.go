@@ -6,7 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/internal/pattern"
+	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
 // RetryLog remembers why the producer last retried. franz-go reports that only to its logger, in a debug line for each

@@ -13,9 +13,9 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/logread"
-	"github.com/karstlog/karst/ops/recordops"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/logread"
+	"github.com/karstlog/karst/internal/ops/recordops"
 )
 
 // MaxRecordsBytes limits the size of one batch's records after decompression.

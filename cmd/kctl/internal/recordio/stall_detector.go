@@ -13,11 +13,11 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/internal/failing"
-	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/internal/tick"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/internal/util/taskhealth"
+	"github.com/karstlog/karst/internal/util/timeutil"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 const (

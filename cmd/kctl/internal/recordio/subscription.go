@@ -15,13 +15,13 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/groupstart"
-	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/internal/transient"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/groupops"
-	"github.com/karstlog/karst/ops/logread"
-	"github.com/karstlog/karst/ops/recordops"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/groupops"
+	"github.com/karstlog/karst/internal/ops/logread"
+	"github.com/karstlog/karst/internal/ops/recordops"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/internal/util/retriable"
+	"github.com/karstlog/karst/internal/util/startoffsets"
 )
 
 // When a member commits its offsets.

@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/ops/schemaops"
+	"github.com/karstlog/karst/internal/ops/schemaops"
 )
 
 // copyResult is the outcome of `kctl schema copy`.

@@ -8,9 +8,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 // ownership is the state of the registry's topic after `kctl schema adopt` or `kctl schema

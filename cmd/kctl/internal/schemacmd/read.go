@@ -13,9 +13,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/ops/schemaops"
-	"github.com/karstlog/karst/schema/formats"
-	"github.com/karstlog/karst/schema/registry/state"
+	"github.com/karstlog/karst/internal/ops/schemaops"
+	"github.com/karstlog/karst/internal/schema/formats"
+	"github.com/karstlog/karst/internal/schema/registry/state"
 )
 
 // row is one line of output: a schema version, and what the command has done to it.

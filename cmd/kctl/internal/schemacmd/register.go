@@ -12,9 +12,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/schemaops"
-	"github.com/karstlog/karst/schema/registry/state"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/schemaops"
+	"github.com/karstlog/karst/internal/schema/registry/state"
 )
 
 func draftFlags(more ...cli.Flag) []cli.Flag {

@@ -14,10 +14,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/aclrules"
-	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/aclrules"
+	"github.com/karstlog/karst/internal/security/acl"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 // ACLCommand is `kctl acl`.

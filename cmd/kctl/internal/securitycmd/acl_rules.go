@@ -3,7 +3,7 @@ package securitycmd
 import (
 	"github.com/urfave/cli/v2"
 
-	"github.com/karstlog/karst/ops/aclrules"
+	"github.com/karstlog/karst/internal/ops/aclrules"
 )
 
 func ruleFlags() []cli.Flag {

@@ -14,8 +14,8 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/security/scram"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/security/scram"
 )
 
 func passwordFlags() []cli.Flag {

@@ -3,7 +3,7 @@ package securitycmd
 import (
 	"testing"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	"github.com/karstlog/karst/cmd/kctl/internal/clitest"
 )
 
 func TestInvalidQuotasAreRejected(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/internal/ops"
 )
 
 func revokeCommand(s *ui.Session) *cli.Command {

@@ -17,8 +17,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/aclrules"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/aclrules"
 )
 
 // token is a delegation token, and what the command has done to it.

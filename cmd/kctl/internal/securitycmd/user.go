@@ -17,10 +17,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/security/firstusers"
-	"github.com/karstlog/karst/security/scram"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/security/firstusers"
+	"github.com/karstlog/karst/internal/security/scram"
+	"github.com/karstlog/karst/internal/util/humanize"
 )
 
 // UserCommand is `kctl user`.

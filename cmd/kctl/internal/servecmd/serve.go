@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/launch"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/node/settings"
+	"github.com/karstlog/karst/internal/node/configload"
 )
 
 // serveOptions lists the flags of `kctl serve` that each set one broker setting. All other settings

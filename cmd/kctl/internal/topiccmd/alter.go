@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/ops"
 )
 
 func topicAlterCommand(s *ui.Session) *cli.Command {

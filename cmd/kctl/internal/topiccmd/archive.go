@@ -9,10 +9,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/archiveops"
-	"github.com/karstlog/karst/ops/health"
-	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/archiveops"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 // archiveOf returns a topic's figures for tiering and backup, or nil if its settings turn on

@@ -17,10 +17,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/archiveops"
-	"github.com/karstlog/karst/ops/configops"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/archiveops"
+	"github.com/karstlog/karst/internal/ops/configops"
+	"github.com/karstlog/karst/internal/util/humanize"
 )
 
 func topicDeleteCommand(s *ui.Session) *cli.Command {

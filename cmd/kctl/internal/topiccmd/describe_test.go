@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 func TestTruncatedPartitionListPrefersUnhealthyPartitions(t *testing.T) {

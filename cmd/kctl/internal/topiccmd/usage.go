@@ -17,9 +17,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/configops"
-	"github.com/karstlog/karst/ops/groupops"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/configops"
+	"github.com/karstlog/karst/internal/ops/groupops"
 )
 
 // outputFormat returns the value of -o or its default.

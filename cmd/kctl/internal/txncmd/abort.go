@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/ops/txnops"
+	"github.com/karstlog/karst/internal/ops/txnops"
+	"github.com/karstlog/karst/internal/util/humanize"
 )
 
 // txnResult is the result of an abort or a commit.

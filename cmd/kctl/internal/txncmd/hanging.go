@@ -10,9 +10,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/ops/health"
-	"github.com/karstlog/karst/ops/txnops"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/ops/txnops"
+	"github.com/karstlog/karst/internal/util/humanize"
 )
 
 func txnHangingCommand(s *ui.Session) *cli.Command {

@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/ops/txnops"
+	"github.com/karstlog/karst/internal/ops/txnops"
 )
 
 func Command(s *ui.Session) *cli.Command {

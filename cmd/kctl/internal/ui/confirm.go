@@ -8,7 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/internal/ops"
 )
 
 // Confirm lists what will be destroyed and asks the user to type the change's word. Without a terminal

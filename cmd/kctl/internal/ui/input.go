@@ -10,9 +10,9 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	javaproperties "github.com/karstlog/karst/internal/properties"
-	"github.com/karstlog/karst/internal/textfile"
-	"github.com/karstlog/karst/internal/timetext"
+	javaproperties "github.com/karstlog/karst/internal/util/properties"
+	"github.com/karstlog/karst/internal/util/textfile"
+	"github.com/karstlog/karst/internal/util/timeparse"
 )
 
 // MaxInputFile bounds files that are read whole: plans, offsets, manifests and properties.

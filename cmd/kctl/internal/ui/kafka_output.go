@@ -7,7 +7,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/karstlog/karst/internal/pattern"
+	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
 // People redirect the output of one of Kafka's tools into a file and give that to the next command.

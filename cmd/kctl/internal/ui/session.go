@@ -18,7 +18,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/owner"
+	"github.com/karstlog/karst/cmd/kctl/internal/fileowner"
 )
 
 // Session holds a command's streams, environment and clock. Tests supply their own.

@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"golang.org/x/term"
 
-	"github.com/karstlog/karst/internal/pattern"
+	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
 const (

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/internal/timetext"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/internal/util/timeparse"
 )
 
 // ParseSize reads "512MiB", "1.5k" or "100" as bytes. K is 1024, with or without the i, as in Kafka's tools.

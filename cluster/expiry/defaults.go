@@ -1,0 +1,156 @@
+package expiry
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/util/uuid"
+)
+
+// Defaults are the static settings that the other brokers have reported. A value never changes once
+// it is made. The zero value is that of a lone broker.
+type Defaults struct {
+	Static       map[metadata.BrokerID]map[string]string
+	Incarnations map[metadata.BrokerID]uuid.UUID // the incarnations that reported Static
+	// Incomplete says that some may be missing, so that retention and compaction must wait.
+	Incomplete bool
+}
+
+// DefaultsSource returns the present Defaults. A nil DefaultsSource is that of a lone broker.
+type DefaultsSource func() Defaults
+
+// Get calls s.
+func (s DefaultsSource) Get() Defaults {
+	if s == nil {
+		return Defaults{}
+	}
+	return s()
+}
+
+// Defaults returns what the other brokers have reported.
+func (s *State) Defaults() Defaults {
+	d := Defaults{
+		Static: map[metadata.BrokerID]map[string]string{}, Incarnations: map[metadata.BrokerID]uuid.UUID{}, Incomplete: !s.ready,
+	}
+	for id, r := range s.reports.byID {
+		if id != s.self {
+			d.Static[id], d.Incarnations[id] = r.Static, r.Incarnation
+		}
+	}
+	return d
+}
+
+// Equal reports whether both give the same settings.
+func (d Defaults) Equal(o Defaults) bool {
+	return d.Incomplete == o.Incomplete && maps.EqualFunc(d.Static, o.Static, maps.Equal)
+}
+
+// Layers returns the settings that a resource inherits on the broker self, whose own are static.
+// DefaultMinISR is that of a topic with the default replication factor.
+func (d Defaults) Layers(im *metadata.Image, self metadata.BrokerID, static map[string]string) config.Layers {
+	l := config.Layers{
+		Broker: dynamicOf(im, self), ClusterDefault: im.Configs(metadata.Resource{Type: metadata.ResourceBroker}),
+		Static: static, Brokers: len(im.Brokers()), DefaultMinISR: metadata.DefaultMinISR(len(im.Brokers())),
+	}
+	if len(d.Static) == 0 {
+		return l
+	}
+	l.Peers = func() []config.Peer {
+		peers := make([]config.Peer, 0, len(d.Static))
+		for _, b := range im.Brokers() {
+			if static, reported := d.Static[b.ID]; reported {
+				peers = append(peers, config.Peer{Broker: dynamicOf(im, b.ID), Static: static})
+			}
+		}
+		return peers
+	}
+	return l
+}
+
+func dynamicOf(im *metadata.Image, id metadata.BrokerID) map[string]string {
+	return im.Configs(metadata.Resource{Type: metadata.ResourceBroker, Name: strconv.Itoa(int(id))})
+}
+
+// Difference is a default that is not the same on all brokers.
+type Difference struct {
+	config.ComparedDefault
+	Values    map[metadata.BrokerID]string
+	Dynamic   []metadata.BrokerID // the brokers for which it is set at run time
+	Explicit  []metadata.BrokerID // the brokers that do not merely have the built-in value
+	Effective string              // only if it Deletes
+	// UnchangedFor is how long no broker's value has changed. It stays short during a rolling change.
+	UnchangedFor time.Duration
+}
+
+// seenDifference is a Difference as it was first seen.
+type seenDifference struct {
+	values map[metadata.BrokerID]string
+	since  time.Time
+}
+
+// Differences compares the brokers' defaults. Call it regularly, since it also notes their age.
+func (s *State) Differences(im *metadata.Image, now ClockReading) (found []Difference) {
+	if len(s.reports.byID) == 1 || !s.ready {
+		return nil
+	}
+	at, before, ids := s.majoritySteadyTime(now), s.differences, slices.Sorted(maps.Keys(s.reports.byID))
+	s.differences = map[string]seenDifference{}
+	for _, c := range config.ComparedDefaults() {
+		d, differs := Difference{ComparedDefault: c, Values: map[metadata.BrokerID]string{}}, false
+		for _, id := range ids {
+			static := s.reports.byID[id].Static
+			_, source := c.Value(Defaults{}.Layers(im, id, static))
+			value, _ := c.Value(Defaults{}.Layers(im, id, withBuiltIn(static)))
+			d.Values[id] = value
+			differs = differs || value != d.Values[ids[0]]
+			if source != config.SourceDefault {
+				d.Explicit = append(d.Explicit, id)
+			}
+			if source == config.SourceBroker {
+				d.Dynamic = append(d.Dynamic, id)
+			}
+		}
+		if !differs || len(d.Explicit) == 0 { // built-in values differ only during an upgrade
+			continue
+		}
+		seen := before[c.Name]
+		if !maps.Equal(seen.values, d.Values) || at.Before(seen.since.Add(-ClockTolerance)) {
+			seen = seenDifference{d.Values, at}
+		}
+		s.differences[c.Name], d.UnchangedFor = seen, max(0, at.Sub(seen.since))
+		if c.ControlsDeletion {
+			d.Effective, _ = c.Value(s.Defaults().Layers(im, s.self, s.reports.byID[s.self].Static))
+		}
+		found = append(found, d)
+	}
+	return found
+}
+
+// WrongClocks returns the skew of each broker by whose clock some topic would refuse a record with
+// the right time.
+func (s *State) WrongClocks(im *metadata.Image) map[metadata.BrokerID]time.Duration {
+	off, sure := s.Skews()
+	maps.DeleteFunc(off, func(id metadata.BrokerID, skew time.Duration) bool {
+		return !sure || skew.Abs() <= MaxSkew || !rejectsCorrectTimestamp(im, Defaults{}.Layers(im, id, s.reports.byID[id].Static), skew)
+	})
+	return off
+}
+
+func rejectsCorrectTimestamp(im *metadata.Image, l config.Layers, skew time.Duration) bool {
+	bound := config.ComparedDefault{Scope: config.ScopeTopic, Name: "message.timestamp.after.max.ms"}
+	if skew > 0 {
+		bound.Name = "message.timestamp.before.max.ms"
+	}
+	for t := range im.Topics() {
+		l.Topic = im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name})
+		value, _ := bound.Value(l)
+		if ms, err := strconv.ParseInt(value, 10, 64); err == nil && skew.Abs().Milliseconds() > ms {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,172 @@
+package impairment
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/util/humanize"
+)
+
+// snapshot is what the reports show at one moment.
+type snapshot struct {
+	Cluster
+	previous *State // the last verdict
+	brokers  map[metadata.BrokerID]*brokerSnapshot
+	// evaluated are the brokers that have been present for returnGrace. Those that are impaired come
+	// first, so that they win a tie and the verdict does not swing.
+	evaluated []metadata.BrokerID
+	returned  []metadata.BrokerID // present, but not yet judged
+	// undecidedOf and roundTripTo cache undecided and comparison.roundTrip, which are needed for
+	// each link but depend on only one broker.
+	undecidedOf map[metadata.BrokerID]bool
+	roundTripTo map[metadata.BrokerID]time.Duration
+}
+
+// brokerSnapshot is a broker in a picture.
+type brokerSnapshot struct {
+	*metadata.Broker
+	Report
+	fresh   bool // the report is fresh; otherwise it lacks Peers
+	present bool // it reports, or answers a broker that reports
+	// rack is the first of the brokers that may fail together with it. Without several racks, each
+	// broker is its own.
+	rack metadata.BrokerID
+}
+
+func (j *Detector) takeSnapshot(c Cluster, now time.Time) *snapshot {
+	p := &snapshot{
+		Cluster: c, previous: new(j.state), brokers: make(map[metadata.BrokerID]*brokerSnapshot, len(c.Brokers)),
+		undecidedOf: map[metadata.BrokerID]bool{}, roundTripTo: map[metadata.BrokerID]time.Duration{},
+	}
+	racks := slices.ContainsFunc(c.Brokers, func(b *metadata.Broker) bool { return b.Rack != c.Brokers[0].Rack })
+	for _, b := range c.Brokers {
+		k := j.brokers[b.ID]
+		s := &brokerSnapshot{Broker: b, Report: k.report, fresh: now.Sub(k.reported) <= reportTTL, rack: b.ID}
+		if racks && b.Rack != "" {
+			first := slices.IndexFunc(c.Brokers, func(o *metadata.Broker) bool { return o.Rack == b.Rack })
+			s.rack = c.Brokers[first].ID
+		}
+		if now.Sub(k.reported) > returnGrace {
+			s.Report = Report{DiskFault: s.DiskFault}
+		} else if !s.fresh {
+			s.Peers = nil
+		}
+		p.brokers[b.ID] = s
+	}
+	var healthy []metadata.BrokerID
+	for _, b := range c.Brokers {
+		s, k := p.brokers[b.ID], j.brokers[b.ID]
+		s.present = s.fresh || slices.ContainsFunc(c.Brokers, func(by *metadata.Broker) bool {
+			return p.link(by.ID, b.ID).Responding
+		})
+		switch {
+		case !s.present:
+			k.lastAway = now
+		case now.Sub(k.lastAway) < returnGrace:
+			p.returned = append(p.returned, b.ID)
+		case p.wasImpaired(b.ID):
+			p.evaluated = append(p.evaluated, b.ID)
+		default:
+			healthy = append(healthy, b.ID)
+		}
+	}
+	p.evaluated = append(p.evaluated, healthy...)
+	return p
+}
+
+// link returns what one broker reports of another, or zero.
+func (p *snapshot) link(from, to metadata.BrokerID) PeerReport {
+	if s := p.brokers[from]; s != nil {
+		byID := func(r PeerReport, id metadata.BrokerID) int { return cmp.Compare(r.ID, id) }
+		if i, ok := slices.BinarySearchFunc(s.Peers, to, byID); ok {
+			return s.Peers[i]
+		}
+	}
+	return PeerReport{}
+}
+
+func (p *snapshot) wasImpaired(id metadata.BrokerID) bool {
+	_, ok := p.previous.Broker(id)
+	return ok
+}
+
+func (p *snapshot) down(id metadata.BrokerID) bool {
+	return p.brokers[id].Fenced && !p.brokers[id].present
+}
+
+// sameRack reports whether two brokers may fail together.
+func (p *snapshot) sameRack(a, b metadata.BrokerID) bool {
+	return p.brokers[a].rack == p.brokers[b].rack
+}
+
+// unwritableDisks lists the brokers whose disks take no writes.
+func (p *snapshot) unwritableDisks() (found []suspicion) {
+	for _, b := range p.Brokers {
+		if cause := p.brokers[b.ID].DiskFault; cause != "" && !b.Fenced {
+			found = append(found, suspicion{subject: between(b.ID, b.ID), cause: cause, evidence: DiskEvidence(cause)})
+		}
+	}
+	return found
+}
+
+// minSkewDuration is longer than it takes to measure the clocks again after one has been set.
+const minSkewDuration = 5 * time.Second
+
+func (p *snapshot) clockSkews() (found []suspicion) {
+	for _, b := range p.Brokers {
+		if skew, wrong := p.ClockSkews[b.ID]; wrong {
+			evidence := "its clock is " + SkewText(skew) + " the majority of brokers"
+			found = append(found, suspicion{between(b.ID, b.ID), ClockSkew, evidence, minSkewDuration})
+		}
+	}
+	return found
+}
+
+// SkewText says how far a clock is off, as in "2h behind" and "2h ahead of".
+func SkewText(ahead time.Duration) string {
+	if ahead < 0 {
+		return humanize.Duration(-ahead.Round(time.Second)) + " behind"
+	}
+	return humanize.Duration(ahead.Round(time.Second)) + " ahead of"
+}
+
+// DiskEvidence returns the Broker.Evidence of a cause for which BlocksWrites is true.
+func DiskEvidence(c Cause) string {
+	if c == MetadataUnwritable {
+		return "it cannot write its copy of the metadata log"
+	}
+	return "one of its log directories is full or stalled"
+}
+
+// filter returns the items for which keep is true.
+func filter[T any](items []T, keep func(T) bool) (kept []T) {
+	for _, x := range items {
+		if keep(x) {
+			kept = append(kept, x)
+		}
+	}
+	return kept
+}
+
+// cached returns the value of a broker, and computes it if it is not in the cache.
+func cached[T any](cache map[metadata.BrokerID]T, id metadata.BrokerID, compute func(metadata.BrokerID) T) T {
+	value, ok := cache[id]
+	if !ok {
+		value = compute(id)
+		cache[id] = value
+	}
+	return value
+}
+
+// linksAmong returns all links between the given brokers.
+func linksAmong(ids []metadata.BrokerID) []subject {
+	links := make([]subject, 0, len(ids)*len(ids)/2)
+	for i, a := range ids {
+		for _, b := range ids[:i] {
+			links = append(links, between(a, b))
+		}
+	}
+	return links
+}

@@ -1,0 +1,93 @@
+package placement
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// Log is a replica in one of a broker's log directories.
+type Log struct {
+	Topic string
+	Index int32
+	Dir   string
+	Bytes int64
+}
+
+type loadedDisk struct {
+	kctlmsg.Disk
+	openDir  string // a directory that takes logs; empty for none
+	logBytes int64  // their bytes
+}
+
+func (d *loadedDisk) fraction(bytes int64) float64 { return float64(bytes) / float64(d.Total) }
+
+// SpreadOverDisks evens out the disks of one broker, and returns the logs that move, each with its
+// new directory. Cordoned directories get none, and no disk is filled beyond the ceiling.
+//
+// Evenness goes by the logs and not by the used space, which counts a moved log twice for a while.
+func SpreadOverDisks(dirs []kctlmsg.LogDir, cordoned []string, logs []Log) (moved []Log) {
+	var disks []*loadedDisk
+	diskOf := map[string]*loadedDisk{}
+	for _, disk := range kctlmsg.Disks(dirs) {
+		d := &loadedDisk{Disk: disk}
+		disks = append(disks, d)
+		for _, path := range d.Paths {
+			diskOf[path] = d
+			if d.openDir == "" && !slices.Contains(cordoned, path) {
+				d.openDir = path
+			}
+		}
+	}
+	logs = slices.DeleteFunc(slices.Clone(logs), func(l Log) bool { return diskOf[l.Dir] == nil || l.Bytes == 0 })
+	slices.SortStableFunc(logs, func(a, b Log) int { return cmp.Compare(b.Bytes, a.Bytes) })
+	for _, l := range logs {
+		diskOf[l.Dir].logBytes += l.Bytes
+	}
+	for _, l := range logs {
+		slices.SortStableFunc(disks, func(a, b *loadedDisk) int { return cmp.Compare(a.Used(), b.Used()) })
+		from := diskOf[l.Dir]
+		if i := slices.IndexFunc(disks, func(to *loadedDisk) bool { return to.shouldTake(from, l.Bytes) }); i >= 0 {
+			to := disks[i]
+			from.logBytes, from.Usable = from.logBytes-l.Bytes, from.Usable+l.Bytes
+			to.logBytes, to.Usable = to.logBytes+l.Bytes, to.Usable-l.Bytes
+			l.Dir = to.openDir
+			moved = append(moved, l)
+		}
+	}
+	return moved
+}
+
+// shouldTake reports whether d should take a log from another disk.
+func (d *loadedDisk) shouldTake(from *loadedDisk, bytes int64) bool {
+	if d == from || d.openDir == "" || d.Used()+d.fraction(bytes) > usageCeiling {
+		return false
+	}
+	return from.Used() > usageCeiling || from.fraction(from.logBytes)-d.fraction(d.logBytes) > 2*usageMargin &&
+		d.fraction(d.logBytes+bytes) <= from.fraction(from.logBytes-bytes)+usageMargin
+}
+
+// EffectiveDiskUsage returns Capacity and Used of a broker with these log directories.
+//
+// A plan chooses brokers, and a broker spreads new logs evenly over its directories, whatever their
+// space. So a broker has room until its first disk is full, and an empty disk does not make up for
+// a full one. Each disk is scaled to what the whole broker would be if all its directories were
+// like that one, and the worst one stands for the broker: the fullest if any is above the ceiling,
+// else the one with the least room.
+func EffectiveDiskUsage(dirs []kctlmsg.LogDir) (capacity, used int64) {
+	disks, all := kctlmsg.Disks(dirs), 0
+	if len(disks) == 0 {
+		return 0, 0
+	}
+	for _, d := range disks {
+		all += len(d.Paths)
+	}
+	scaled := func(d kctlmsg.Disk, bytes int64) int64 { return bytes * int64(all) / int64(len(d.Paths)) }
+	room := func(d kctlmsg.Disk) float64 { return (usageCeiling - d.Used()) * float64(scaled(d, d.Total)) }
+	worst := slices.MaxFunc(disks, func(a, b kctlmsg.Disk) int { return cmp.Compare(a.Used(), b.Used()) })
+	if worst.Used() <= usageCeiling {
+		worst = slices.MinFunc(disks, func(a, b kctlmsg.Disk) int { return cmp.Compare(room(a), room(b)) })
+	}
+	return scaled(worst, worst.Total), scaled(worst, worst.Total-worst.Usable)
+}

@@ -1,0 +1,47 @@
+package recordcmd
+
+import (
+	"context"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
+	"github.com/karstlog/karst/internal/ops/recordops"
+)
+
+// newDeadLetterReplayer returns a function that prepares a dead letter for its return to the topic in which it
+// failed. It changes only a letter that would make an empty job, or would not fit. So letters that
+// are copied to another topic stay as they are.
+func newDeadLetterReplayer(ctx context.Context, l *recordio.Producer, topic string) func(*kgo.Record) error {
+	originals, warn := recordops.OriginalReader{Client: l.Ops()}, l.Session.WarnFuncFor(topic)
+	return func(r *kgo.Record) (err error) {
+		deadLetter, ok := recordops.AsDeadLetter(r)
+		if !ok {
+			return nil
+		}
+		if deadLetter.Topic != topic {
+			if !deadLetter.HasOriginal() {
+				warn("some dead-letter records do not contain the original value and are written unchanged; the " +
+					"value is restored only when you replay them to their original topic")
+			}
+			return nil
+		}
+		if !deadLetter.HasOriginal() {
+			err = originals.Complete(ctx, deadLetter)
+		}
+		if !l.Fits(r) {
+			r.Headers = slices.DeleteFunc(slices.Clone(r.Headers), recordops.IsDeadLetterHeader)
+		}
+		return err
+	}
+}
+
+// skipDeadLetter notes a dead letter that cannot be put back. The others are still written.
+func (w *produceRun) skipDeadLetter(l *recordio.Producer, at inputPosition, why error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	l.Session.Info("skipped %s: %s", at, why)
+	w.mu.outcomeTracker.failed = append(w.mu.outcomeTracker.failed, at.record)
+	w.mu.skippedDeadLetters++
+}

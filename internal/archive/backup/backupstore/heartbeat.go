@@ -1,0 +1,76 @@
+package backupstore
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/karstlog/karst/internal/archive"
+	"github.com/karstlog/karst/internal/archive/objstore"
+	"github.com/karstlog/karst/internal/util/timeutil"
+)
+
+// A take-over must not seize the store of a cluster that still runs, and the store is all that the
+// two share. Uploads and backups prove nothing, because an idle cluster makes none for a long time.
+// So the owner's controller overwrites one small object at a fixed interval, and a take-over
+// watches whether that object changes. It does not compare the object's time with its own clock,
+// which may be far off on a machine that was set up in a hurry.
+const (
+	// HeartbeatInterval costs an idle cluster 260,000 PUTs and as many GETs a month.
+	HeartbeatInterval = 10 * time.Second
+	// HeartbeatTimeout leaves room for the election of a new controller, and for one failed request.
+	HeartbeatTimeout = 3 * HeartbeatInterval
+	watchPoll        = time.Second
+)
+
+// WriteHeartbeat writes a sign of life. The caller must own the store.
+func WriteHeartbeat(ctx context.Context, store objstore.Store, heartbeat archive.Heartbeat) error {
+	return store.Put(ctx, archive.HeartbeatKey, objstore.Bytes(heartbeat.Encode()))
+}
+
+// StaleHeartbeat is an owner's last sign of life, which has not changed for HeartbeatTimeout.
+type StaleHeartbeat struct {
+	object []byte // nil: the store has no sign
+	// Sign is zero if the store has no sign, or a damaged one.
+	archive.Heartbeat
+}
+
+// VerifyWritable fails if the owner could not have given a sign, as in a locked bucket. It finds that out
+// by writing the sign again, unchanged.
+func (s *StaleHeartbeat) VerifyWritable(ctx context.Context, store objstore.Store) error {
+	if s.object == nil {
+		return nil
+	}
+	return store.Put(ctx, archive.HeartbeatKey, objstore.Bytes(s.object))
+}
+
+// ErrOwnerAlive means that a cluster has given a sign of life.
+var ErrOwnerAlive = errors.New("the cluster that owns the object store is still running")
+
+// WatchOwner returns ErrOwnerAlive as soon as the store's sign of life changes. It returns at once if
+// the store has no sign, or still has that of earlier, which may be nil.
+func WatchOwner(ctx context.Context, store objstore.Store, earlier *StaleHeartbeat) (*StaleHeartbeat, error) {
+	until := time.Now().Add(HeartbeatTimeout)
+	first, err := readHeartbeat(ctx, store)
+	if err != nil {
+		return nil, err
+	}
+	known := first == nil || earlier != nil && bytes.Equal(first, earlier.object)
+	for !known && time.Now().Before(until) {
+		if !timeutil.Sleep(ctx.Done(), min(watchPoll, time.Until(until))) {
+			return nil, ctx.Err()
+		}
+		if now, err := readHeartbeat(ctx, store); err != nil {
+			return nil, err
+		} else if now != nil && !bytes.Equal(now, first) {
+			return nil, ErrOwnerAlive
+		}
+	}
+	return &StaleHeartbeat{first, archive.DecodeHeartbeat(first)}, nil
+}
+
+func readHeartbeat(ctx context.Context, store objstore.Store) ([]byte, error) {
+	object, err := store.Get(ctx, archive.HeartbeatKey)
+	return object, ignoreLostObject(err)
+}

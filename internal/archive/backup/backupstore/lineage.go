@@ -1,0 +1,174 @@
+package backupstore
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/archive"
+	"github.com/karstlog/karst/internal/archive/objstore"
+	"github.com/karstlog/karst/internal/archive/storereader"
+)
+
+// WriteOrigin records which state a generation continues. Only that generation's owner may call it.
+func WriteOrigin(ctx context.Context, store objstore.Store, o archive.Origin) error {
+	return store.Put(ctx, archive.OriginKey(o.Generation), objstore.Bytes(o.Encode()))
+}
+
+// OriginOfTakeOver returns the origin of the generation that the restore r has begun, given the
+// metadata at its end.
+func OriginOfTakeOver(ctx context.Context, store objstore.Store, r *metadata.Restore, im *metadata.Image,
+) (archive.Origin, error) {
+	o, err := originOfRestore(ctx, store, r)
+	if err != nil {
+		return o, err
+	}
+	// The take-over may have adopted later uploads, and may have replaced their catalog already.
+	pointers := maps.Collect(metadata.ArchivesOf(im).Pointers())
+	ids, inherited := slices.Collect(maps.Keys(pointers)), make([]metadata.ArchivePointer, len(pointers))
+	err = ForEachParallel(len(ids), func(i int) (err error) {
+		if inherited[i] = pointers[ids[i]]; inherited[i].Catalog.Generation == o.Generation {
+			inherited[i], err = inheritedPart(ctx, storereader.Partition{Store: store, ID: ids[i]}, inherited[i].Catalog)
+		}
+		return ignoreLostObject(err)
+	})
+	for i, id := range ids {
+		if inherited[i].End > o.Adopted[id].End {
+			o.Adopt(id, inherited[i])
+		}
+	}
+	return o, err
+}
+
+// inheritedPart returns a pointer for those pieces of a catalog that earlier generations have
+// written. Like archive.LaterPartition's ExtendedPointer, it has the name of the newest piece.
+func inheritedPart(ctx context.Context, at storereader.Partition, name metadata.ObjectName) (metadata.ArchivePointer, error) {
+	c, err := at.Catalog(ctx, name)
+	if err != nil {
+		return metadata.ArchivePointer{}, err
+	}
+	c.DataObjects = slices.DeleteFunc(c.DataObjects, func(p archive.DataObject) bool { return p.Name.Generation == name.Generation })
+	if len(c.DataObjects) == 0 {
+		return metadata.ArchivePointer{}, nil
+	}
+	c.End = c.DataObjects[len(c.DataObjects)-1].End
+	newest := slices.MaxFunc(c.DataObjects, func(a, b archive.DataObject) int { return compareNames(a.Name, b.Name) })
+	return c.Pointer(newest.Name, 0), nil
+}
+
+// originOfRestore returns as much of a take-over's origin as the restored backup shows.
+func originOfRestore(ctx context.Context, store objstore.Store, r *metadata.Restore) (archive.Origin, error) {
+	o := archive.Origin{Generation: r.Generation, ExactMillis: r.UntilMillis}
+	name, ok := archive.ParseName(r.Backup)
+	if !ok { // it restores a time before the oldest backup
+		next, _ := archive.ParseName(r.NextBackup)
+		o.Last.Generation = next.Generation
+		return o, nil
+	}
+	o.Last = name
+	last, err := Read(ctx, store, name)
+	if err != nil {
+		return o, ignoreLostObject(err)
+	}
+	o.LastMillis = last.TimeMillis
+	for id, p := range last.Pointers() {
+		if c, ok := last.RangeOf(id); !ok || c.Start < c.End {
+			o.Adopt(id, p)
+		}
+	}
+	return o, nil
+}
+
+// OwnerLineage returns the line of descent of the store's owner. If the owner object is lost, that is
+// the writer of the newest backup.
+func (h *History) OwnerLineage(ctx context.Context) (archive.Lineage, error) {
+	owner, err := storereader.ReadOwner(ctx, h.store)
+	if IsLost(err) || err == nil && owner.Generation == 0 {
+		var newest metadata.ObjectName
+		newest, err = h.lastUpTo(ctx, ^uint32(0))
+		owner.Generation = newest.Generation
+	}
+	if err != nil {
+		return nil, err
+	}
+	return h.LineageOf(ctx, owner.Generation)
+}
+
+// LineageOf returns the line of descent of a generation, as far back as the store has backups.
+func (h *History) LineageOf(ctx context.Context, generation uint32) (lineage archive.Lineage, _ error) {
+	for generation > 1 {
+		oldest, err := h.pageAfter(ctx, "")
+		if err != nil || len(oldest.names) == 0 || oldest.names[0].Generation >= generation {
+			return lineage, err
+		}
+		o, err := h.OriginOf(ctx, generation)
+		if err != nil {
+			return nil, err
+		}
+		lineage, generation = append(lineage, o), min(o.Last.Generation, generation-1)
+	}
+	return lineage, nil
+}
+
+// OriginOf returns the origin of a generation after the first.
+func (h *History) OriginOf(ctx context.Context, generation uint32) (o archive.Origin, _ error) {
+	object, err := h.store.Get(ctx, archive.OriginKey(generation))
+	if err == nil {
+		o, err = archive.DecodeOrigin(generation, object)
+	}
+	if IsLost(err) {
+		return h.deriveOrigin(ctx, generation)
+	}
+	return o, err
+}
+
+// deriveOrigin takes an origin from the generation's oldest backup. Earlier releases record none,
+// and the object may be lost.
+func (h *History) deriveOrigin(ctx context.Context, generation uint32) (archive.Origin, error) {
+	o := archive.ContinuationOf(generation, generation-1)
+	page, err := h.pageAfter(ctx, keyAfter(numberOf(o.Last)))
+	if err != nil || len(page.names) == 0 || page.names[0].Generation != generation {
+		o.Unfinished = true
+		return o, err // a take-over that has not ended abandons nothing
+	}
+	o.Guessed = true
+	first, err := Read(ctx, h.store, page.names[0])
+	if err != nil {
+		return o, ignoreLostObject(err)
+	}
+	if r := metadata.RestoreOf(first.Image); r != nil && r.Generation == generation {
+		o, err = originOfRestore(ctx, h.store, r)
+	} else {
+		o, err = h.originOfClaim(ctx, first.BackupHeader, o)
+	}
+	for id, p := range metadata.ArchivesOf(first.Image).Pointers() {
+		o.Adopt(id, p)
+	}
+	return o, err
+}
+
+// originOfClaim returns the origin that continues the generation before in which the cluster of a
+// backup has owned the store. It returns guess if the store shows none.
+func (h *History) originOfClaim(ctx context.Context, first archive.BackupHeader, guess archive.Origin,
+) (_ archive.Origin, err error) {
+	for name := first.Name; ; {
+		if name, err = h.lastUpTo(ctx, name.Generation-1); err != nil || name.Generation == 0 {
+			return guess, err
+		}
+		if err := h.readHeaders(ctx, name); err != nil || h.heads[name].err != nil {
+			return guess, err
+		} else if h.heads[name].head.Cluster == first.Cluster {
+			return archive.ContinuationOf(first.Name.Generation, name.Generation), nil
+		}
+	}
+}
+
+// lastUpTo returns the last name in a generation or before it, or the zero name.
+func (h *History) lastUpTo(ctx context.Context, generation uint32) (metadata.ObjectName, error) {
+	names, err := h.Before(ctx, archive.EndOfGeneration(generation), 1)
+	if len(names) == 0 {
+		return metadata.ObjectName{}, err
+	}
+	return names[0], nil
+}

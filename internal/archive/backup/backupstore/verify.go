@@ -1,0 +1,349 @@
+package backupstore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/archive"
+	"github.com/karstlog/karst/internal/archive/objstore"
+	"github.com/karstlog/karst/internal/archive/storereader"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+const (
+	// verifyStepTime is the time after which one call of Verify starts no further checks.
+	verifyStepTime = 2 * time.Second
+	// spanBytes is about how many bytes of archived batches one request reads. Multiplied by the
+	// constant parallel, it bounds the memory of a check.
+	spanBytes = 1 << 20
+	// maxProblems is the number of problems at which Verify returns early, which bounds the size of
+	// its answer.
+	maxProblems = 100
+)
+
+// Verify checks that a backup's objects exist and are intact.
+//
+// Each catalog must decode and agree with the backup's pointer to it, and its pieces must pass
+// CheckDataObjects. With q.Deep, every batch is read too. A large backup takes longer than one request
+// may, so Verify works for a few seconds and returns its position in Next. Call it again with the
+// answer's backup and Next, until Next is empty. Nothing is remembered between calls, so any broker
+// can continue. Missing or damaged objects are reported in Problems. An error means that the check
+// could not be made.
+func Verify(ctx context.Context, store objstore.Store, q kctlmsg.VerifyBackupRequest) (kctlmsg.VerifyBackupResponse, error) {
+	backup, err := findBackup(ctx, store, q.Backup)
+	if err != nil {
+		return kctlmsg.VerifyBackupResponse{}, err
+	}
+	var parts []*verifiedPartition
+	for id, pointer := range backup.Pointers() {
+		t, _ := backup.Image.TopicByID(id.Topic)
+		parts = append(parts, &verifiedPartition{
+			Store: store, ID: id, topic: t.Name,
+			pointer: pointer,
+		})
+	}
+	v := verifier{store: store, deep: q.Deep, parts: parts, corrupt: q.CorruptObjects}
+	if q.Deep && q.After != "" {
+		v.after, _ = findBackup(ctx, store, q.After) // without it, all batches are read
+	}
+	if q.Next != "" {
+		if _, err := fmt.Sscanf(q.Next, "%d/%d", &v.part, &v.span); err != nil || v.part < 0 || v.span < 0 {
+			return kctlmsg.VerifyBackupResponse{}, archive.Rejectedf(
+				"cannot continue the verification: the client sent the invalid continuation token %q", q.Next)
+		}
+	}
+	v.resp.Backup = describeWithLagging(backup)
+	for until := time.Now().Add(verifyStepTime); v.part < len(parts); {
+		if err := v.checkNextSpans(ctx); err != nil {
+			return kctlmsg.VerifyBackupResponse{}, err
+		}
+		if v.part < len(parts) && (time.Now().After(until) || len(v.resp.Problems) >= maxProblems) {
+			v.resp.Next = fmt.Sprintf("%d/%d", v.part, v.span)
+			break
+		}
+	}
+	if len(v.resp.Problems) > 0 {
+		// The backup may have expired meanwhile: garbage collection deletes it before its objects.
+		if _, err := ReadHeader(ctx, store, backup.Name); errors.Is(err, objstore.ErrNotFound) {
+			return kctlmsg.VerifyBackupResponse{}, NotFound(v.resp.Backup.Name)
+		}
+	}
+	return v.resp, nil
+}
+
+// findBackup reads the backup that text names. If text is empty, it reads the newest complete
+// backup.
+func findBackup(ctx context.Context, store objstore.Store, text string) (*archive.Backup, error) {
+	if text == "" {
+		l, err := NewestComplete(ctx, store)
+		if err != nil {
+			return nil, err
+		}
+		h, ok := archive.ChooseBackup(l.Headers, 0, false)
+		if n := len(l.Unreadable) - 1; n >= 0 && l.Unreadable[n].Name.Compare(h.Name.Stamp) >= 0 {
+			return nil, l.Unreadable[n].Err // the unreadable backup may be the newest complete one
+		} else if !ok {
+			return nil, archive.NotFoundf("the object store has no complete backup to verify. Backups that " +
+				"`kctl backup list` marks as abandoned are skipped unless you specify one")
+		}
+		text = archive.FormatName(h.Name)
+	}
+	name, err := ParseName(text)
+	if err != nil {
+		return nil, err
+	}
+	backup, err := Read(ctx, store, name)
+	if errors.Is(err, objstore.ErrNotFound) {
+		return nil, NotFound(text)
+	}
+	return backup, err
+}
+
+// describeWithLagging is like Describe, and also names the first partitions that lack their newest
+// records.
+func describeWithLagging(p *archive.Backup) kctlmsg.Backup {
+	d := Describe(p.BackupHeader)
+	for _, c := range p.Ranges {
+		if t, ok := p.Image.TopicByID(c.Topic); ok && c.Lagging && len(d.Lagging) <= maxProblems {
+			d.Lagging = append(d.Lagging, kctlmsg.Note{
+				Topic: t.Name, Text: fmt.Sprintf("%s-%d ends at offset %d", t.Name, c.Partition, c.End),
+			})
+		}
+	}
+	return d
+}
+
+// verifier is the state of one call of Verify. The fields part and span are its position: the index
+// of a partition, and of a span in that partition.
+type verifier struct {
+	store      objstore.Store
+	deep       bool
+	parts      []*verifiedPartition
+	part, span int
+	// after is a backup whose batches were just read, or nil. damaged are its objects that were not in
+	// order.
+	after   *archive.Backup
+	corrupt []string
+	resp    kctlmsg.VerifyBackupResponse
+}
+
+// verifiedPartition is one partition of the backup that is being verified.
+type verifiedPartition struct {
+	storereader.Partition
+	topic   string
+	pointer metadata.ArchivePointer
+	spans   []span // nil until the partition's catalog is read; then never empty
+}
+
+// span is a unit of verification: the blocks of a piece that begin at the bytes [from,
+// from+spanBytes). The first span of each partition is special. It has no piece, and carries the
+// problems that were found in the catalog and by CheckDataObjects.
+type span struct {
+	part           *verifiedPartition
+	obj            archive.DataObject
+	from           int64
+	objects, bytes int64
+	problems       []problem
+	read           bool // the piece's batches were read for an earlier backup
+}
+
+type problem struct {
+	object archive.Key
+	err    error
+}
+
+// checkNextSpans checks the next spans in parallel.
+func (v *verifier) checkNextSpans(ctx context.Context) error {
+	if ahead := v.parts[v.part:min(v.part+parallel, len(v.parts))]; ahead[0].spans == nil {
+		if err := ForEachParallel(len(ahead), func(i int) error { return v.loadCatalog(ctx, ahead[i]) }); err != nil {
+			return err
+		}
+	}
+	var spans []span
+	for v.part < len(v.parts) && v.parts[v.part].spans != nil && len(spans) < parallel {
+		all := v.parts[v.part].spans
+		if v.span < len(all) {
+			spans = append(spans, all[v.span])
+		}
+		if v.span++; v.span >= len(all) {
+			v.parts[v.part], v.part, v.span = nil, v.part+1, 0
+		}
+	}
+	if err := ForEachParallel(len(spans), func(i int) error { return spans[i].check(ctx) }); err != nil {
+		return err
+	}
+	for _, s := range spans {
+		v.resp.Objects, v.resp.Bytes = v.resp.Objects+s.objects, v.resp.Bytes+s.bytes
+		for i, p := range s.problems {
+			if key := p.object.String(); !slices.Contains(v.resp.CorruptObjects, key) && len(v.resp.CorruptObjects) < kctlmsg.MaxCorruptObjects {
+				v.resp.CorruptObjects = append(v.resp.CorruptObjects, key)
+			}
+			n := kctlmsg.Note{Topic: s.part.topic, Text: fmt.Sprintf("%s-%d: %v", s.part.topic, s.part.ID.Partition, p.err)}
+			// Several spans of one piece may report the same damaged index.
+			if i < maxProblems && !slices.Contains(v.resp.Problems, n) {
+				v.resp.Problems = append(v.resp.Problems, n)
+			}
+		}
+	}
+	return nil
+}
+
+// loadCatalog reads a partition's catalog, compares it with the backup's pointer and with the
+// objects in the store, and divides the remaining work into spans.
+func (v *verifier) loadCatalog(ctx context.Context, p *verifiedPartition) error {
+	first := span{part: p, objects: 1, bytes: p.pointer.Bytes}
+	c, err := p.Catalog(ctx, p.pointer.Catalog)
+	if err == nil {
+		err = p.checkCatalog(c)
+	}
+	if err != nil {
+		first.problems = []problem{{p.key(archive.KindCatalog, p.pointer.Catalog), err}}
+		p.spans = []span{first}
+		return ignoreLostObject(err)
+	}
+	problems, err := CheckDataObjects(ctx, v.store, p.ID, c.DataObjects)
+	if err != nil {
+		return err
+	}
+	var rest []span
+	read := v.alreadyRead(ctx, p)
+	for i, obj := range c.DataObjects {
+		first.objects++
+		if problems[i] != nil {
+			first.problems = append(first.problems, problem{p.key(archive.KindDataObject, obj.Name), problems[i]})
+		} else if v.deep {
+			first.bytes -= obj.Bytes
+			for from := int64(0); from < obj.Bytes; from += spanBytes {
+				bytes := min(spanBytes, obj.Bytes-from)
+				rest = append(rest, span{part: p, obj: obj, from: from, bytes: bytes, read: read[obj.Name]})
+			}
+		}
+	}
+	p.spans = append([]span{first}, rest...)
+	return nil
+}
+
+// alreadyRead returns the pieces of a partition whose batches the check of the earlier backup has
+// found intact.
+func (v *verifier) alreadyRead(ctx context.Context, p *verifiedPartition) map[metadata.ObjectName]bool {
+	if v.after == nil || !v.after.Pointer(p.ID).Exists() {
+		return nil
+	}
+	name := v.after.Pointer(p.ID).Catalog
+	c, err := p.Catalog(ctx, name)
+	if err != nil || slices.Contains(v.corrupt, archive.CatalogKey(p.ID, name)) {
+		return nil // all batches are read
+	}
+	read := map[metadata.ObjectName]bool{}
+	for _, obj := range c.DataObjects {
+		read[obj.Name] = !slices.Contains(v.corrupt, archive.DataObjectKey(p.ID, obj.Name))
+	}
+	return read
+}
+
+func (p *verifiedPartition) key(kind archive.Kind, name metadata.ObjectName) archive.Key {
+	return archive.Key{Kind: kind, Partition: p.ID, Name: name}
+}
+
+// samples limits from how many of a partition's archived objects (pieces) CheckDataObjects reads a byte.
+const samples = 4
+
+// CheckDataObjects returns for each piece nil, or why it cannot be read. It compares the names and sizes
+// of all pieces with a listing of the store. It also reads a byte of the oldest piece and of a few
+// more, to test their encryption keys: the catalog has the newest key, so reading the catalog does
+// not show that an older key is gone. A piece that was found damaged before is read whole.
+func CheckDataObjects(ctx context.Context, store objstore.Store, id metadata.PartitionID, dataObjects []archive.DataObject,
+) (problems []error, _ error) {
+	sizes, marked := map[archive.Key]int64{}, map[archive.Key]bool{}
+	if err := store.List(ctx, archive.PartitionPrefix(id), func(o objstore.Object) error {
+		if k, ok := archive.ParseKey(o.Name); ok {
+			sizes[k] = o.Size
+		} else if k, ok := archive.ParseCorruptionMark(o.Name); ok {
+			marked[k] = true
+		}
+		return nil
+	}); err != nil {
+		return nil, err
+	}
+	problems = make([]error, len(dataObjects))
+	for i, obj := range dataObjects {
+		key := archive.Key{Kind: archive.KindDataObject, Partition: id, Name: obj.Name}
+		switch size, listed := sizes[key]; {
+		case !listed:
+			problems[i] = fmt.Errorf("%s with offsets %d to %d: %w", key, obj.Start, obj.End-1, objstore.ErrNotFound)
+		case size != obj.ObjectBytes():
+			problems[i] = &archive.CorruptionError{
+				Key: key.String(), Reason: fmt.Sprintf("its size is %d bytes, expected %d", size, obj.ObjectBytes()),
+			}
+		case marked[key]: // somebody may have brought the object back since
+			problems[i] = storereader.Partition{Store: store, ID: id}.Check(ctx, obj)
+		case i%(len(dataObjects)/samples+1) == 0:
+			problems[i] = store.GetRange(ctx, key.String(), size-1, make([]byte, 1))
+		}
+		if err := ignoreLostObject(problems[i]); err != nil {
+			return nil, err
+		}
+	}
+	return problems, nil
+}
+
+func (p *verifiedPartition) checkCatalog(c *archive.Catalog) error {
+	have, want := c.Pointer(p.pointer.Catalog, 0), p.pointer
+	// A catalog that was rebuilt does not know the size of the pieces that its stand-ins are for.
+	sizeFits := have.Bytes == want.Bytes || slices.ContainsFunc(c.DataObjects, archive.DataObject.IsPlaceholder)
+	if have.End == want.End && sizeFits && have.LastEpoch == want.LastEpoch {
+		return nil
+	}
+	return &archive.CorruptionError{
+		Key:    archive.CatalogKey(p.ID, want.Catalog),
+		Reason: "its end offset, size or leader epoch differs from the values recorded in the backup",
+	}
+}
+
+// check reads and verifies a span's batches. It records damage in s.problems, and returns other
+// errors.
+func (s *span) check(ctx context.Context) error {
+	if s.obj.Bytes == 0 || s.read {
+		return nil
+	}
+	err := s.readBatches(ctx)
+	if IsLost(err) {
+		s.problems = []problem{{s.part.key(archive.KindDataObject, s.obj.Name), err}}
+	}
+	return ignoreLostObject(err)
+}
+
+func (s *span) readBatches(ctx context.Context) error {
+	index, err := s.part.Index(ctx, s.obj)
+	if err != nil {
+		return err
+	}
+	blocks := slices.DeleteFunc(index.Blocks, func(b archive.Block) bool {
+		return b.Position < s.from || b.Position >= s.from+spanBytes
+	})
+	if len(blocks) == 0 {
+		return nil
+	}
+	batches, err := s.part.Blocks(ctx, s.obj, blocks, nil)
+	if err != nil {
+		return err
+	}
+	// A DataObjectBuilder is used only for its checks: of each batch's checksum, and that the offsets
+	// rise.
+	var builder archive.DataObjectBuilder
+	for len(batches) > 0 && err == nil {
+		var b batch.Batch
+		if b, batches, err = batch.Next(batches); err == nil {
+			err = builder.Add(b)
+		}
+	}
+	if err != nil {
+		return &archive.CorruptionError{Key: archive.DataObjectKey(s.part.ID, s.obj.Name), Reason: err.Error()}
+	}
+	return nil
+}

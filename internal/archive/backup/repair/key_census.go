@@ -1,0 +1,208 @@
+package repair
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"hash/maphash"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/archive"
+	"github.com/karstlog/karst/internal/archive/backup/backupstore"
+	"github.com/karstlog/karst/internal/archive/objstore"
+	"github.com/karstlog/karst/internal/util/tasks"
+	"github.com/karstlog/karst/internal/util/timeutil"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+const (
+	// maxCounted bounds the encrypted objects whose key is known, at 8 bytes each, and maxKeys the
+	// different keys.
+	maxCounted = 4_000_000
+	maxKeys    = 256
+	// The keys of keyBatch objects are read together, by keyReaders requests at a time.
+	keyBatch, keyReaders = 64, 8
+	// maxExposedReported is how many backups a finding gives a command for.
+	maxExposedReported = 5
+)
+
+// KeyCensus counts the objects in the store by the key that they need.
+//
+// A listing shows which objects are encrypted, but only their first bytes name the key. So a
+// controller reads those once for each object. That can take an hour after an election, which is
+// why the census is no part of the Checker's pass, for which backups wait.
+type KeyCensus struct {
+	store  objstore.Store
+	hasKey bool
+	now    func() time.Time
+	wake   chan struct{}
+	last   atomic.Pointer[kctlmsg.EncryptionStatus]
+
+	// Only Run uses these. known has the sorted hashes of the objects under each key. hasUsers is
+	// about the backups in the clear.
+	seed     maphash.Seed
+	known    map[string][]uint64
+	hasUsers map[metadata.ObjectName]bool
+}
+
+// NewKeyCensus makes a KeyCensus. hasKey says that this broker encrypts new objects.
+func NewKeyCensus(store objstore.Store, hasKey bool, now func() time.Time) *KeyCensus {
+	c := &KeyCensus{store: store, hasKey: hasKey, now: now, wake: make(chan struct{}, 1), seed: maphash.MakeSeed()}
+	c.last.Store(&kctlmsg.EncryptionStatus{})
+	return c
+}
+
+// Request asks for a count that begins after the call.
+func (c *KeyCensus) Request() { timeutil.Wake(c.wake) }
+
+// Last returns what is known. The caller must not change it.
+func (c *KeyCensus) Last() *kctlmsg.EncryptionStatus { return c.last.Load() }
+
+// Run makes the counts that are asked for, and repeats those that fail, until ctx ends.
+func (c *KeyCensus) Run(ctx context.Context) {
+	backoff := timeutil.Backoff{First: 5 * time.Second, Max: time.Hour}
+	var again <-chan time.Time
+	for failures := 0; ; {
+		select {
+		case <-c.wake:
+		case <-again:
+		case <-ctx.Done():
+			return
+		}
+		if err := cmp.Or(c.findExposed(ctx), c.count(ctx)); err != nil {
+			e := *c.Last()
+			e.Error = err.Error()
+			c.last.Store(&e)
+			again, failures = time.After(backoff.Delay(failures)), failures+1
+		} else {
+			again, failures = nil, 0
+		}
+	}
+}
+
+// findExposed finds the backups with password hashes that were made before there was a key.
+func (c *KeyCensus) findExposed(ctx context.Context) error {
+	if !c.hasKey {
+		return nil
+	}
+	var names []string
+	hasUsers := map[metadata.ObjectName]bool{}
+	if err := c.store.List(ctx, archive.BackupsPrefix, func(o objstore.Object) error {
+		k, ok := archive.ParseKey(o.Name)
+		if !ok || o.Encrypted {
+			return nil
+		}
+		has, known := c.hasUsers[k.Name]
+		if !known {
+			p, err := backupstore.Read(ctx, c.store, k.Name)
+			if errors.Is(err, objstore.ErrNotFound) {
+				return nil
+			} else if err != nil && !backupstore.IsLost(err) {
+				return err
+			}
+			has = err != nil || p.Image.Security().Users.Len() > 0 // damage need not hide the hashes
+		}
+		hasUsers[k.Name] = has
+		if has {
+			names = append(names, archive.FormatName(k.Name))
+		}
+		return nil
+	}); err != nil {
+		return err
+	}
+	slices.Sort(names)
+	e := *c.Last()
+	c.hasUsers, e.Exposed, e.FirstExposed = hasUsers, len(names), names[:min(len(names), maxExposedReported)]
+	c.last.Store(&e)
+	return nil
+}
+
+// keyCount is one count of a KeyCensus.
+type keyCount struct {
+	*KeyCensus
+	sum     kctlmsg.EncryptionStatus
+	found   map[string][]uint64 // the next KeyCensus.known
+	counted int                 // the objects in found
+	unread  []objstore.Object
+	failure error // ends the reading, but not the listing
+}
+
+func (c *KeyCensus) count(ctx context.Context) error {
+	n := keyCount{KeyCensus: c, found: map[string][]uint64{}, sum: kctlmsg.EncryptionStatus{
+		CountedMs: c.now().UnixMilli(), Keys: map[string]kctlmsg.ObjectCount{},
+		Exposed: c.Last().Exposed, FirstExposed: c.Last().FirstExposed,
+	}}
+	if err := c.store.List(ctx, "", func(o objstore.Object) error {
+		if _, ok := archive.ParseKey(o.Name); ok {
+			n.addListed(o)
+		}
+		if len(n.unread) == keyBatch {
+			n.readKeys(ctx)
+		}
+		return nil
+	}); err != nil {
+		return err
+	}
+	n.readKeys(ctx)
+	for _, hashes := range n.found {
+		slices.Sort(hashes)
+	}
+	c.known = n.found
+	c.last.Store(new(n.sum))
+	return n.failure
+}
+
+func (n *keyCount) addListed(o objstore.Object) {
+	if !o.Encrypted {
+		n.sum.Unencrypted = plus(n.sum.Unencrypted, o)
+		return
+	}
+	hash := maphash.Comparable(n.seed, o)
+	for id, hashes := range n.known {
+		if _, ok := slices.BinarySearch(hashes, hash); ok {
+			n.add(o, id)
+			return
+		}
+	}
+	if n.failure != nil || n.counted >= maxCounted {
+		n.add(o, "")
+	} else {
+		n.unread = append(n.unread, o)
+	}
+}
+
+func (n *keyCount) readKeys(ctx context.Context) {
+	ids, errs := make([]string, len(n.unread)), make([]error, len(n.unread))
+	tasks.Each(keyReaders, len(n.unread), func(i int) { ids[i], errs[i] = n.store.KeyOf(ctx, n.unread[i].Name) })
+	for i, o := range n.unread {
+		if !errors.Is(errs[i], objstore.ErrNotFound) {
+			n.add(o, ids[i])
+		}
+		if errs[i] != nil && !backupstore.IsLost(errs[i]) {
+			n.failure = errs[i]
+		}
+	}
+	n.unread = n.unread[:0]
+}
+
+// add counts an encrypted object. id is empty if its key is unknown.
+func (n *keyCount) add(o objstore.Object, id string) {
+	if id == "" || n.counted >= maxCounted || n.found[id] == nil && len(n.found) >= maxKeys {
+		n.sum.Unknown = plus(n.sum.Unknown, o)
+		return
+	}
+	n.sum.Keys[id], n.found[id] = plus(n.sum.Keys[id], o), append(n.found[id], maphash.Comparable(n.seed, o))
+	n.counted++
+}
+
+func plus(sum kctlmsg.ObjectCount, o objstore.Object) kctlmsg.ObjectCount {
+	sum.Objects, sum.Bytes = sum.Objects+1, sum.Bytes+o.Size
+	if strings.HasPrefix(o.Name, archive.BackupsPrefix) {
+		sum.Backups++
+	}
+	return sum
+}

@@ -1,0 +1,131 @@
+package plan
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/archive"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+// A lost piece takes markers with it. A transaction that lacks its marker would end with the next
+// one of its producer, and an aborted transaction would then be committed. So each transaction that
+// is open where a gap begins gets a marker in the gap, unless it is known to go on after it. Its
+// outcome is mostly known: the catalog says from which offset on each piece has aborted
+// transactions, and which are open at the end. A transaction that is none of these was committed.
+// If the outcome is unknown, the transaction is aborted, and a note says so.
+
+// Gap is a range of offsets whose piece cannot be read.
+type Gap struct {
+	archive.Range
+	AbortedFrom int64 // as in archive.DataObject; 0 if that is unknown
+	Cause       error
+}
+
+// GapOf returns the gap that a piece leaves from an offset on.
+func GapOf(p archive.DataObject, from int64, cause error) Gap {
+	return Gap{archive.Range{Start: max(from, p.Start), End: p.End}, p.AbortedFrom, cause}
+}
+
+// AfterGap is what the rest of a partition says about the transactions that are open before a gap.
+// The zero value knows nothing.
+type AfterGap struct {
+	Aborted   []files.AbortedTxn // those with a marker after the gap
+	Producers []producer.Info    // at the end of the catalog
+	// UnknownFrom is the lowest first offset of a transaction that Aborted may lack.
+	UnknownFrom int64
+}
+
+// ClosedGap is a gap with the markers that take its last offsets.
+type ClosedGap struct {
+	Gap
+	Markers []batch.Batch
+	Aborted []files.AbortedTxn // the transactions that Markers abort
+	Unknown []int64            // the first offsets of the transactions whose outcome is unknown
+}
+
+// CloseGap returns the markers for the transactions in open, which are open where g begins.
+func CloseGap(g Gap, open []producer.Info, after AfterGap) (ClosedGap, error) {
+	var aborts, commits []producer.Info
+	c := ClosedGap{Gap: g}
+	for _, p := range open {
+		switch {
+		case after.continues(p):
+		case g.AbortedFrom == p.TxnFirst && p.TxnFirst > 0:
+			aborts = append(aborts, p)
+		case 0 <= g.AbortedFrom && g.AbortedFrom <= p.TxnFirst || after.UnknownFrom <= p.TxnFirst:
+			aborts, c.Unknown = append(aborts, p), append(c.Unknown, p.TxnFirst)
+		default:
+			commits = append(commits, p)
+		}
+	}
+	room := g.End - g.Start - int64(len(aborts))
+	if room < 0 {
+		return c, archive.Rejectedf("offsets %v are lost, and the range is too small to hold abort markers for the %d "+
+			"transactions that may have been aborted in it: %v", g.Range, len(aborts), g.Cause)
+	}
+	for ; int64(len(commits)) > room; commits = commits[1:] { // most of them go on after the gap
+		c.Unknown = append(c.Unknown, commits[0].TxnFirst)
+	}
+	for i, p := range slices.Concat(aborts, commits) {
+		if i < len(aborts) {
+			last := g.End - int64(len(aborts)+len(commits)-i)
+			c.Aborted = append(c.Aborted, files.AbortedTxn{ProducerID: p.ID, First: p.TxnFirst, Last: last})
+		}
+		c.Markers = append(c.Markers, batch.EndTxnMarker(batch.Marker{
+			ProducerID: p.ID, ProducerEpoch: p.Epoch, Commit: i >= len(aborts),
+			CoordinatorEpoch: max(p.CoordinatorEpoch, 0), Timestamp: p.LastTimestamp,
+		}))
+	}
+	return c, nil
+}
+
+func (a AfterGap) continues(p producer.Info) bool {
+	return slices.ContainsFunc(a.Aborted, func(t files.AbortedTxn) bool {
+		return t.ProducerID == p.ID && t.First <= p.TxnFirst
+	}) || slices.ContainsFunc(a.Producers, func(end producer.Info) bool {
+		return end.ID == p.ID && 0 <= end.TxnFirst && end.TxnFirst <= p.TxnFirst
+	})
+}
+
+// EncodeMarkers gives the markers their offsets and a leader epoch, and concatenates them.
+func (c ClosedGap) EncodeMarkers(epoch metadata.LeaderEpoch) []byte {
+	return AssignOffsets(c.Markers, c.End-int64(len(c.Markers)), epoch)
+}
+
+// FillerBatches returns the batches that take a log past the gap.
+func (c ClosedGap) FillerBatches(epoch metadata.LeaderEpoch) []byte {
+	if len(c.Markers) == 0 {
+		return batch.NewFiller(c.Start, c.End, int32(epoch))
+	}
+	return c.EncodeMarkers(epoch)
+}
+
+// AddLoss records a gap in r, which must be a copy. It joins ranges that touch or overlap, so a gap
+// may be recorded again.
+func AddLoss(r *metadata.Restore, topic string, partition int32, c ClosedGap) {
+	for _, first := range c.Unknown {
+		AddNote(r, topic, fmt.Sprintf("Partition %s-%d may have lost the commit or abort marker of the transaction "+
+			"that begins at offset %d. Consumers with isolation.level=read_committed may not receive that "+
+			"transaction's records.", topic, partition, first))
+	}
+	all := append(slices.Clone(r.Lost), metadata.RestoreLoss{
+		Topic: topic, Partition: partition, Start: c.Start, End: c.End, Cause: strings.ToValidUTF8(c.Cause.Error(), "?"),
+	})
+	slices.SortStableFunc(all, func(a, b metadata.RestoreLoss) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Start, b.Start))
+	})
+	r.Lost = all[:1]
+	for _, l := range all[1:] {
+		if last := &r.Lost[len(r.Lost)-1]; last.Topic == l.Topic && last.Partition == l.Partition && l.Start <= last.End {
+			last.End = max(last.End, l.End)
+		} else {
+			r.Lost = append(r.Lost, l)
+		}
+	}
+}

@@ -1,0 +1,229 @@
+package plan
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/archive"
+	"github.com/karstlog/karst/internal/util/uuid"
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+// Source is the one or two backups that a restore reads.
+//
+// Point is restored completely. Next is set only with --exact, which restores to a time between two
+// backups. Of Next, each partition gets the records that follow those of Base, up to the first
+// batch whose timestamp is after UntilMillis. Either backup may be nil.
+//
+// Reading only Next and stopping by timestamp would not do. Producers choose the timestamps, so one
+// old record with a timestamp in the future would cut off everything after it. Point also has the
+// records that were deleted before Next was made.
+type Source struct {
+	Base, Next  *archive.Backup
+	UntilMillis int64
+}
+
+// Main returns the backup whose settings, users and ACLs are restored.
+func (s Source) Main() *archive.Backup { return cmp.Or(s.Base, s.Next) }
+
+// Last returns the newer of the two backups.
+func (s Source) Last() *archive.Backup { return cmp.Or(s.Next, s.Base) }
+
+func (s Source) backups() []*archive.Backup {
+	return slices.DeleteFunc([]*archive.Backup{s.Base, s.Next}, func(p *archive.Backup) bool { return p == nil })
+}
+
+// Topic is a topic as a backup has it.
+type Topic struct {
+	*metadata.Topic
+	// Backup is the older of the two backups that have the topic. It is the newer backup if only that one
+	// covers the topic's records.
+	Backup *archive.Backup
+}
+
+// Topic finds a topic by its name. It ignores a topic that was itself still being restored when the
+// backup was made.
+func (s Source) Topic(name string) (Topic, bool) {
+	for _, p := range s.backups() {
+		t, ok := p.Image.Topic(name)
+		if !ok {
+			continue
+		}
+		// A mirror's failed partitions are on hold too, but have their records.
+		if _, _, mirrored := metadata.MirrorsOf(p.Image).ForTopic(t); !mirrored && beingRestored(t) {
+			continue
+		}
+		if later, ok := s.Last().Image.TopicByID(t.ID); ok {
+			// The topic may have more partitions in the newer backup.
+			if t = later; !(Topic{t, p}).BackedUp() && (Topic{t, s.Last()}).BackedUp() {
+				p = s.Last()
+			}
+		}
+		return Topic{t, p}, true
+	}
+	return Topic{}, false
+}
+
+func beingRestored(t *metadata.Topic) bool {
+	return slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return p.Ingest != nil && p.Ingest.HoldRetention })
+}
+
+// topicNames returns the sorted names of the topics in both backups.
+func (s Source) topicNames() (names []string) {
+	for _, p := range s.backups() {
+		for t := range p.Image.Topics() {
+			names = append(names, t.Name)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// BackedUp reports whether the backup covers the topic, which needs karst.backup=true. For any
+// other topic, the backup has only the records that tiering had uploaded, if any.
+func (t Topic) BackedUp() bool {
+	_, ok := t.Backup.RangeOf(metadata.PartitionID{Topic: t.ID})
+	return ok
+}
+
+// HasArchive reports whether the topic was backed up or has any records in the object store.
+func (t Topic) HasArchive() bool {
+	for i := range t.Partitions {
+		if t.Backup.Pointer(metadata.PartitionID{Topic: t.ID, Partition: int32(i)}).Exists() {
+			return true
+		}
+	}
+	return t.BackedUp()
+}
+
+// Compacted reports whether one of the backups has the topic as a compacted one.
+func (s Source) Compacted(id uuid.UUID) bool {
+	return slices.ContainsFunc(s.backups(), func(p *archive.Backup) bool {
+		t, ok := p.Image.TopicByID(id)
+		if !ok {
+			return false
+		}
+		own := p.Image.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name})
+		return strings.Contains(cmp.Or(own["cleanup.policy"], p.Defaults["cleanup.policy"]), "compact")
+	})
+}
+
+// CompactedTopics returns the compacted topics that get records from Next. If only is not empty, it
+// looks only at that topic.
+func (s Source) CompactedTopics(only string) (topics []Topic) {
+	for _, name := range s.topicNames() {
+		if t, ok := s.Topic(name); ok && s.Next != nil && (only == "" || only == name) && s.Compacted(t.ID) {
+			topics = append(topics, t)
+		}
+	}
+	return topics
+}
+
+// NoLimit is the UntilMillis of a span that is copied whole.
+const NoLimit = math.MaxInt64
+
+// Span is a range of offsets to copy from the catalog that Pointer names.
+type Span struct {
+	Pointer    metadata.ArchivePointer
+	Start, End int64
+	// UntilMillis ends the copy at the first batch with a later timestamp.
+	UntilMillis int64
+}
+
+// Take returns the batches before the first one whose timestamp is after UntilMillis. stopped
+// reports whether there is such a batch.
+func (s Span) Take(batches []byte) (taken []byte, stopped bool) {
+	for b, rest, err := batch.Next(batches); err == nil; b, rest, err = batch.Next(rest) {
+		if b.MaxTimestamp() > s.UntilMillis {
+			return batches[:len(batches)-len(rest)-len(b)], true
+		}
+	}
+	return batches, false
+}
+
+// Uncompacted reports whether the batches that Take returns have a record at every offset, from the
+// offset next up to the batch at which it stops. end is the offset after those batches.
+func (s Span) Uncompacted(batches []byte, next int64) (end int64, whole, stopped bool) {
+	for b, rest, err := batch.Next(batches); err == nil; b, rest, err = batch.Next(rest) {
+		switch {
+		case b.BaseOffset() > next:
+			return next, false, false
+		case b.MaxTimestamp() > s.UntilMillis:
+			return next, true, true
+		case int64(b.RecordCount()) != b.NextOffset()-b.BaseOffset():
+			return next, false, false
+		}
+		next = b.NextOffset()
+	}
+	return next, true, false
+}
+
+// PartitionRanges is the two ranges of offsets that one partition copies: first Base, from the older backup
+// (Source.Base), and then Later, from the newer backup (Source.Next). Either range may be empty.
+type PartitionRanges struct {
+	ID         metadata.PartitionID // the partition's id in the backup
+	Base, Next Span
+	// HasGap says that the records right after Base were deleted before the next backup was made.
+	// Later is then left empty, so that the restored log has no gap.
+	HasGap bool
+}
+
+// RangesOf returns the ranges of offsets that the restore copies for one partition.
+func (s Source) RangesOf(topic uuid.UUID, partition int32) PartitionRanges {
+	p := PartitionRanges{ID: metadata.PartitionID{Topic: topic, Partition: partition}}
+	p.Base, p.Next = spanOf(s.Base, p.ID, NoLimit), spanOf(s.Next, p.ID, s.UntilMillis)
+	if s.Base == nil || hasNoArchivedRecords(s.Base, p.ID) {
+		p.Base.Start, p.Base.End = p.Next.Start, p.Next.Start
+	}
+	if p.Next.Pointer.Exists() {
+		// The newer backup's catalog may still list records that DeleteRecords had removed from the log
+		// by the time of that backup.
+		p.Next.Start = p.Next.Pointer.Start
+	}
+	p.HasGap = p.Next.Start > p.Base.End
+	p.Next.Start = p.Base.End
+	if p.HasGap || p.Next.End < p.Base.End {
+		p.Next.End = p.Base.End
+	}
+	return p
+}
+
+// hasNoArchivedRecords reports whether a backup's metadata has the partition's topic, but the topic was not
+// backed up and nothing of the partition had been uploaded.
+func hasNoArchivedRecords(p *archive.Backup, id metadata.PartitionID) bool {
+	t, ok := p.Image.TopicByID(id.Topic)
+	return ok && !(Topic{t, p}).BackedUp() && !p.Pointer(id).Exists()
+}
+
+func spanOf(p *archive.Backup, id metadata.PartitionID, until int64) Span {
+	if p == nil {
+		return Span{}
+	}
+	pointer := p.Pointer(id)
+	s := Span{Pointer: pointer, Start: pointer.Start, End: pointer.End, UntilMillis: until}
+	if c, ok := p.RangeOf(id); ok {
+		s.Start, s.End = c.Start, c.End
+	}
+	if s.Start >= s.End { // an empty range of offsets needs no catalog of archived objects
+		return Span{Start: s.End, End: s.End, UntilMillis: until}
+	}
+	return s
+}
+
+// LastEpoch is the highest leader epoch that a copied batch can have.
+func (p PartitionRanges) LastEpoch() metadata.LeaderEpoch {
+	return max(0, p.Base.Pointer.LastEpoch, p.Next.Pointer.LastEpoch)
+}
+
+// RemainingBytes estimates how many bytes remain to be copied into a log whose end offset is end.
+func (p PartitionRanges) RemainingBytes(end int64) (bytes int64) {
+	for _, s := range []Span{p.Base, p.Next} {
+		if left, all := s.End-max(end, s.Start), s.Pointer.End-s.Pointer.Start; left > 0 && all > 0 {
+			bytes += int64(float64(s.Pointer.Bytes) * min(1, float64(left)/float64(all)))
+		}
+	}
+	return bytes
+}

@@ -1,0 +1,64 @@
+package storereader
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/archive"
+	"github.com/karstlog/karst/internal/archive/objstore"
+)
+
+// KeyCheck keeps a broker from writing objects unless it can read what its cluster has written last.
+// With a wrong encryption key it would write what nobody can read once its key is corrected, and
+// without one what anybody can.
+type KeyCheck struct {
+	verified atomic.Bool // keys do not change while a broker runs
+}
+
+// Check returns an error unless this broker may write objects.
+func (k *KeyCheck) Check(ctx context.Context, store objstore.Store, im *metadata.Image) error {
+	if k.verified.Load() {
+		return nil
+	}
+	exists, err := ReadNewest(ctx, store, im)
+	k.verified.Store(exists && err == nil)
+	if err == nil || IsMissingOrCorrupt(err) { // a missing or damaged catalog must not halt the other partitions
+		return nil
+	}
+	return fmt.Errorf("cannot read the cluster's most recent write to the object store: %w", err)
+}
+
+// ReadNewest reads one byte of the point and of the catalog that the cluster has written last. That
+// shows whether this broker has the right encryption key. exists is false if there is neither.
+func ReadNewest(ctx context.Context, store objstore.Store, im *metadata.Image) (exists bool, err error) {
+	read := func(key string) error { return store.GetRange(ctx, key, 0, make([]byte, 1)) }
+	backup, err := newestBackupKey(ctx, store, metadata.StampOf(im).Generation)
+	if err != nil {
+		return false, err
+	}
+	if backup != "" {
+		if err = read(backup); err != nil && !IsMissingOrCorrupt(err) && !errors.Is(err, objstore.ErrColdStorage) {
+			return true, err
+		}
+		exists = err == nil
+	}
+	if catalog := archive.NewestCatalog(im); catalog != "" {
+		return true, read(catalog)
+	}
+	return exists, nil
+}
+
+// newestBackupKey returns the key of the last point of an ownership generation, or "".
+func newestBackupKey(ctx context.Context, store objstore.Store, generation uint32) (key string, err error) {
+	newest := metadata.Stamp{Generation: generation}
+	err = store.List(ctx, archive.BackupsPrefix, func(o objstore.Object) error {
+		if k, ok := archive.ParseKey(o.Name); ok && k.Name.Generation == generation && k.Name.Compare(newest) >= 0 {
+			key, newest = o.Name, k.Name.Stamp
+		}
+		return nil
+	})
+	return key, err
+}

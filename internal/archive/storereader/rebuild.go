@@ -1,0 +1,343 @@
+package storereader
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/archive"
+	"github.com/karstlog/karst/internal/archive/objstore"
+	"github.com/karstlog/karst/internal/util/tasks"
+)
+
+// A lost catalog is rebuilt from what else the partition has in the store: earlier catalogs, and
+// the index at the end of each piece. Taking every piece would be wrong. The store also has the
+// uploads of deposed leaders, the parts of merged pieces, pieces from before a compacted log was
+// uploaded anew, and pieces of an earlier generation whose offsets a take-over has used again.
+//
+// Sizes and offsets do not tell an abandoned piece from the right one. So a piece of an earlier
+// generation counts only if a catalog of this generation lists it, or the catalog that this
+// generation has adopted (archive.Origin). If that one is lost too, it is rebuilt in the same way.
+//
+// No piece of the catalog is newer than the catalog, and whatever replaces a piece is newer than
+// that piece. So pieces are taken from the newest to the oldest, unless they overlap one that is
+// taken. The pointer has the size of all pieces, the first one's size and age, and the largest
+// timestamp. A choice with these figures is the lost list. If no choice has them, pieces are lost
+// too. Then only those pieces count that cannot stand in for other records, and all offsets between
+// them are named as lost.
+//
+// Salvage writes nothing. A caller that stores an inexact result may list a piece that the lost
+// catalog did not. That is safe while the cluster's pointer names the result, because garbage
+// collection keeps the current catalog's pieces, and deletes nothing in a partition while a needed
+// catalog is lost.
+
+const (
+	// maxBases is how many of the earlier catalogs are read. The newest may not have been committed.
+	maxBases = 3
+	// tailBytes is how much of a piece's end is read to find its index. Most indexes fit.
+	tailBytes = 4 << 10
+	parallel  = 16
+)
+
+// Lister is a Store that can also list its objects.
+type Lister interface {
+	Store
+	List(ctx context.Context, dir string, each func(objstore.Object) error) error
+}
+
+// OriginLookup returns the origin of a generation.
+type OriginLookup func(ctx context.Context, generation uint32) (archive.Origin, error)
+
+// IsMissingOrCorrupt reports whether an error means that an object is missing or damaged. An object whose
+// encryption key is lacking is not gone.
+func IsMissingOrCorrupt(err error) bool {
+	return errors.Is(err, objstore.ErrNotFound) || errors.Is(err, objstore.ErrCorrupt) ||
+		errors.As(err, new(*archive.CorruptionError))
+}
+
+// LostCatalog names a catalog that is missing or damaged.
+type LostCatalog struct {
+	ID      metadata.PartitionID
+	Pointer metadata.ArchivePointer
+	// Compacted says that the topic is compacted, so older pieces may have erased records.
+	Compacted bool
+	// DataObjectsOnly leaves the catalog's Epochs, Producers and Stable unset, and reads no batches.
+	// Without an earlier catalog, those fields take a read of every piece.
+	DataObjectsOnly bool
+}
+
+// RebuiltCatalog is a rebuilt catalog.
+type RebuiltCatalog struct {
+	// Catalog has the pointer's Start, End and last leader epoch, and lists only pieces that exist.
+	// A transaction whose marker lies in a lost range counts as open.
+	Catalog *archive.Catalog
+	// Lost has the offsets whose records are in no such piece, in order.
+	Lost []archive.Range
+	// Holes covers the same offsets with catalog entries: those of the lost pieces where they are
+	// known, and stand-ins elsewhere.
+	Holes []archive.DataObject
+}
+
+// RebuildCatalog rebuilds a lost catalog. An error means that the store could not be read: missing and
+// damaged objects are no error. Damage is noticed only in the indexes and batches that it reads.
+func RebuildCatalog(ctx context.Context, store Lister, origins OriginLookup, q LostCatalog) (RebuiltCatalog, error) {
+	s := &rebuilder{LostCatalog: q, store: store, at: Partition{store, q.ID}, sizes: map[metadata.ObjectName]int64{}}
+	if err := s.readInventory(ctx, origins); err != nil {
+		return RebuiltCatalog{}, err
+	}
+	dataObjects, exact := s.choose()
+	c := &archive.Catalog{Start: q.Pointer.Start, End: q.Pointer.End}
+	if !q.DataObjectsOnly {
+		if err := s.rebuildState(ctx, c, dataObjects); err != nil {
+			return RebuiltCatalog{}, err
+		}
+	}
+	r, at := RebuiltCatalog{Catalog: c}, c.Start
+	for _, p := range dataObjects {
+		if !exact && at < p.Start { // otherwise compaction has left the gap
+			r.Holes = append(r.Holes, s.placeholder(at, p.Start))
+		}
+		at = p.End
+		if s.exists(p) {
+			c.DataObjects = append(c.DataObjects, p)
+		} else {
+			r.Holes = append(r.Holes, p)
+		}
+	}
+	if !exact && at < c.End {
+		r.Holes = append(r.Holes, s.placeholder(at, c.End))
+	}
+	for _, p := range r.Holes {
+		r.Lost = archive.AppendRange(r.Lost, archive.Range{Start: max(p.Start, c.Start), End: p.End})
+	}
+	return r, nil
+}
+
+// placeholder returns the entry for offsets whose pieces are unknown. A transaction that is open before
+// them may have been aborted there, so its records must not be served as committed.
+func (s *rebuilder) placeholder(start, end int64) archive.DataObject {
+	open, ok := s.undecided[start]
+	if !ok {
+		open = -1
+	}
+	name := metadata.ObjectName{Stamp: s.Pointer.Catalog.Stamp, Random: rand.Uint64()}
+	return archive.Placeholder(name, archive.Range{Start: start, End: end}, s.newestMillis(), open)
+}
+
+// newestMillis stands for times that are lost with the catalog. It makes retention delete nothing
+// early.
+func (s *rebuilder) newestMillis() int64 { return max(s.Pointer.NewestMillis, s.Pointer.OldestMillis) }
+
+// rebuilder is the state of one call of RebuildCatalog.
+type rebuilder struct {
+	LostCatalog
+	store Lister
+	at    Partition
+	sizes map[metadata.ObjectName]int64 // of the pieces that exist and are not newer than the catalog
+	// bases are earlier catalogs that the catalog's own generation has written or adopted, newest
+	// first.
+	bases []*archive.Catalog
+	// candidates are the pieces that the lost catalog may have listed, newest first. Those that a
+	// base lists need not exist.
+	candidates []archive.DataObject
+	// undecided has, by the end of each piece that was replayed, the first offset of the oldest
+	// transaction that is open there, or -1.
+	undecided map[int64]int64
+}
+
+func (s *rebuilder) exists(p archive.DataObject) bool { return s.sizes[p.Name] == p.ObjectBytes() }
+
+func (s *rebuilder) isInherited(name metadata.ObjectName) bool {
+	return name.Generation < s.Pointer.Catalog.Generation
+}
+
+func (s *rebuilder) readInventory(ctx context.Context, origins OriginLookup) error {
+	catalogs, inherits := map[metadata.ObjectName]int64{}, false
+	if err := s.store.List(ctx, archive.PartitionPrefix(s.ID), func(o objstore.Object) error {
+		switch k, ok := archive.ParseKey(o.Name); {
+		case !ok || k.Name.Compare(s.Pointer.Catalog.Stamp) > 0:
+		case k.Kind == archive.KindDataObject:
+			s.sizes[k.Name], inherits = o.Size, inherits || s.isInherited(k.Name)
+		case k.Name != s.Pointer.Catalog && !s.isInherited(k.Name):
+			catalogs[k.Name] = o.Size
+		}
+		return nil
+	}); err != nil {
+		return err
+	}
+	err := s.readBases(ctx, catalogs)
+	if err == nil && inherits && len(s.bases) == 0 {
+		err = s.readAdoptedBase(ctx, origins)
+	}
+	if err != nil {
+		return err
+	}
+	return s.findCandidates(ctx)
+}
+
+func (s *rebuilder) readBases(ctx context.Context, catalogs map[metadata.ObjectName]int64) error {
+	for v := range s.at.NewestFirst(ctx, catalogs) {
+		if IsMissingOrCorrupt(v.Err) {
+			continue
+		} else if v.Err != nil {
+			return v.Err
+		}
+		if s.bases = append(s.bases, v.Catalog); len(s.bases) == maxBases {
+			break
+		}
+	}
+	return nil
+}
+
+// readAdoptedBase reads or rebuilds the catalog that the generation has adopted, if that is known.
+func (s *rebuilder) readAdoptedBase(ctx context.Context, origins OriginLookup) error {
+	origin, err := origins(ctx, s.Pointer.Catalog.Generation)
+	adopted, ok := origin.Adopted[s.ID]
+	if err != nil || !ok {
+		return err
+	}
+	base, err := s.at.Catalog(ctx, adopted.Catalog)
+	if IsMissingOrCorrupt(err) {
+		var rebuilt RebuiltCatalog
+		q := LostCatalog{ID: s.ID, Pointer: adopted, Compacted: s.Compacted, DataObjectsOnly: true}
+		rebuilt, err = RebuildCatalog(ctx, s.store, origins, q)
+		base = rebuilt.Catalog
+	}
+	// After a claim, a log that has other records than the adopted archive is uploaded anew.
+	if err == nil && (!origin.MayBeFromClaim() || s.mayShareFirstObject(base, adopted)) {
+		s.bases = append(s.bases, base)
+	}
+	return err
+}
+
+// mayShareFirstObject reports whether the lost catalog's first piece may be one of c, whose pointer is p.
+func (s *rebuilder) mayShareFirstObject(c *archive.Catalog, p metadata.ArchivePointer) bool {
+	i := c.Find(s.Pointer.Start)
+	return p.OldestBytes == s.Pointer.OldestBytes && p.OldestMillis == s.Pointer.OldestMillis ||
+		i < len(c.DataObjects) && s.mayBeFirst(c.DataObjects[i])
+}
+
+// findCandidates takes the pieces' entries from the bases, and reads the indexes of the others.
+func (s *rebuilder) findCandidates(ctx context.Context) error {
+	listed := map[metadata.ObjectName]bool{}
+	for _, base := range s.bases {
+		for _, p := range base.DataObjects {
+			if !listed[p.Name] {
+				listed[p.Name], s.candidates = true, append(s.candidates, p)
+			}
+		}
+	}
+	var unlisted []metadata.ObjectName
+	for name := range s.sizes {
+		// A base lists all pieces that were adopted and are still needed.
+		if !listed[name] && !s.isInherited(name) {
+			unlisted = append(unlisted, name)
+		}
+	}
+	found := make([]archive.DataObject, len(unlisted))
+	if err := tasks.UntilError(parallel, len(unlisted), func(i int) (err error) {
+		if found[i], err = s.describe(ctx, unlisted[i]); IsMissingOrCorrupt(err) {
+			return nil
+		}
+		return err
+	}); err != nil {
+		return err
+	}
+	s.candidates = slices.DeleteFunc(append(s.candidates, found...), func(p archive.DataObject) bool {
+		return p.End <= s.Pointer.Start || p.End > s.Pointer.End
+	})
+	// Within one stamp, a retry reaches further than the attempt before it, and a merged piece begins
+	// before its last part.
+	slices.SortFunc(s.candidates, func(a, b archive.DataObject) int {
+		return cmp.Or(b.Name.Compare(a.Name.Stamp), cmp.Compare(b.End, a.End), cmp.Compare(a.Start, b.Start),
+			newestFirst(a.Name, b.Name))
+	})
+	return nil
+}
+
+// describe reads a piece's catalog entry from its index.
+func (s *rebuilder) describe(ctx context.Context, name metadata.ObjectName) (archive.DataObject, error) {
+	p, err := s.at.Describe(ctx, name, s.sizes[name])
+	p.UploadedMillis = s.newestMillis()
+	return p, err
+}
+
+// choose returns the pieces of the rebuilt catalog, in order. exact says that they have the
+// pointer's figures.
+func (s *rebuilder) choose() (dataObjects []archive.DataObject, exact bool) {
+	newest := s.pick(func(archive.DataObject) bool { return true })
+	if s.matchesPointer(newest) {
+		return newest, true
+	}
+	// A failed upload may be newer than the pieces that it was to replace.
+	for _, base := range s.bases {
+		if dataObjects = s.pick(s.continuing(base)); s.matchesPointer(dataObjects) {
+			return dataObjects, true
+		}
+	}
+	if !s.Compacted && bytesOf(newest) <= s.Pointer.Bytes {
+		return newest, false
+	}
+	// The log may have been uploaded anew. That was not after the upload of the catalog's first piece.
+	since := s.Pointer.Catalog.Stamp
+	if i := slices.IndexFunc(s.candidates, s.mayBeFirst); i >= 0 {
+		since = s.candidates[i].Name.Stamp
+	}
+	return s.pick(func(p archive.DataObject) bool { return p.Name.Compare(since) >= 0 }), false
+}
+
+// continuing returns a filter for the pieces of base, those beyond its end, and those that were
+// uploaded together with the lost catalog.
+func (s *rebuilder) continuing(base *archive.Catalog) func(archive.DataObject) bool {
+	return func(p archive.DataObject) bool {
+		return lists(base.DataObjects, p) || p.Start >= base.End || p.Name.Stamp == s.Pointer.Catalog.Stamp
+	}
+}
+
+// pick takes the allowed candidates from the newest to the oldest, until they have the pointer's
+// size. It leaves out those that overlap one that is taken.
+func (s *rebuilder) pick(allowed func(archive.DataObject) bool) []archive.DataObject {
+	var taken []archive.DataObject // in falling order, so that most insertions append
+	var bytes int64
+	for _, p := range s.candidates {
+		if bytes == s.Pointer.Bytes {
+			break
+		}
+		i, _ := slices.BinarySearchFunc(taken, p, func(t, p archive.DataObject) int { return cmp.Compare(p.End-1, t.Start) })
+		if allowed(p) && (i == len(taken) || taken[i].End <= p.Start) {
+			taken, bytes = slices.Insert(taken, i, p), bytes+p.Bytes
+		}
+	}
+	slices.Reverse(taken)
+	return taken
+}
+
+func (s *rebuilder) matchesPointer(dataObjects []archive.DataObject) bool {
+	have := (&archive.Catalog{DataObjects: dataObjects}).Pointer(s.Pointer.Catalog, 0)
+	return have.Bytes == s.Pointer.Bytes && have.NewestMillis == s.Pointer.NewestMillis &&
+		(len(dataObjects) == 0 || s.mayBeFirst(dataObjects[0]))
+}
+
+// mayBeFirst reports whether p has the size and age of the lost catalog's first piece. The age is
+// the time of the upload if the piece has no timestamp, or one that lay in the future.
+func (s *rebuilder) mayBeFirst(p archive.DataObject) bool {
+	uploadedWithIt := p.Name.Stamp == s.Pointer.Catalog.Stamp
+	return p.Bytes == s.Pointer.OldestBytes &&
+		(p.MaxMillis < 0 || p.AgeMillis() == s.Pointer.OldestMillis || uploadedWithIt)
+}
+
+func bytesOf(dataObjects []archive.DataObject) (bytes int64) {
+	for _, p := range dataObjects {
+		bytes += p.Bytes
+	}
+	return bytes
+}
+
+// lists reports whether p is one of the pieces, which are in order.
+func lists(dataObjects []archive.DataObject, p archive.DataObject) bool {
+	i := (&archive.Catalog{DataObjects: dataObjects}).Find(p.Start)
+	return i < len(dataObjects) && dataObjects[i].Name == p.Name
+}

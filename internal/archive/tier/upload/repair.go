@@ -1,0 +1,117 @@
+package upload
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/archive"
+	"github.com/karstlog/karst/internal/archive/storereader"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// A piece is a function of its batches. So any replica that still has them can make a lost piece
+// again, and store it under its own name. That needs no commit, and mends every backup that lists
+// the piece. The replica's batches are the same ones if they are committed, end in the same leader
+// epoch, and give the same catalog entry. If no replica has them so, because compaction or
+// retention has changed the log, the leader lists new pieces in a new catalog.
+
+var errBehind = errors.New("the leader's high watermark is still below the end offset in the object store")
+
+// Repair uploads lost pieces again from this broker's replica, as far as that has their records. It
+// returns the pieces that it has stored under their own names.
+func (u *Uploader) Repair(ctx context.Context, m archive.RepairRequest) (repaired []metadata.ObjectName, err error) {
+	id := m.Catalog.Partition
+	p, err := u.o.Replicas.ByID(id.Topic, id.Partition)
+	if err != nil {
+		return nil, err
+	}
+	c, err := storereader.Partition{Store: u.o.Store, ID: id}.Catalog(ctx, m.Catalog.Name)
+	if err != nil {
+		return nil, err
+	}
+	asked := map[metadata.ObjectName]bool{}
+	for _, name := range m.DataObjects {
+		asked[name] = true
+	}
+	c.DataObjects = slices.DeleteFunc(c.DataObjects, func(p archive.DataObject) bool { return !asked[p.Name] })
+	if len(c.DataObjects) == 0 {
+		return nil, nil
+	}
+	if m.Replace {
+		_, epoch := p.Leader()
+		return nil, u.runJobs(ctx, job{u: u, id: id, epoch: epoch, backupEnd: noBackupEnd, lost: c.DataObjects})
+	}
+	log, err := replica.ReplicaLog(p)
+	if err != nil {
+		return nil, err
+	}
+	j := job{u: u, id: id, partitionView: &partitionView{id: id, part: p, log: log}}
+	return j.reupload(ctx, c)
+}
+
+// reupload stores those pieces of c under their own names that the log gives unchanged.
+func (j *job) reupload(ctx context.Context, c *archive.Catalog) (repaired []metadata.ObjectName, _ error) {
+	if err := j.u.writers.Acquire(ctx); err != nil {
+		return nil, err
+	}
+	defer j.u.writers.Release()
+	if err := errors.Join(j.u.o.Owner.await(ctx), j.log.Load()); err != nil {
+		return nil, err
+	}
+	for _, p := range c.DataObjects {
+		if p.IsPlaceholder() || p.Start < j.log.LocalStart() || p.End > j.log.HighWatermark() ||
+			j.log.EpochAt(p.End-1) != files.EpochAt(c.Epochs, p.End-1) {
+			continue
+		}
+		d, err := j.prepareDataObject(ctx, dataObjectSpec{p.Name, p.Start, p.End, p.Bytes, math.MaxInt}, nil)
+		if err != nil {
+			return repaired, err
+		} else if d == nil {
+			continue
+		}
+		d.UploadedMillis, d.Merges = p.UploadedMillis, p.Merges
+		if d.DataObject != p {
+			d.batches.Release()
+			continue
+		}
+		if err := j.putDataObject(ctx, d); err != nil {
+			return repaired, err
+		}
+		repaired = append(repaired, p.Name)
+	}
+	return repaired, nil
+}
+
+// replaceLost uploads the records of the job's lost pieces that the log has, and lists the new
+// pieces in c.
+func (j *job) replaceLost(ctx context.Context, c *archive.Catalog) error {
+	for _, lost := range j.lost {
+		i, from := c.Find(lost.Start), j.ReplaceableFrom(lost)
+		if i == len(c.DataObjects) || c.DataObjects[i].Name != lost.Name || from == lost.End {
+			continue
+		}
+		var dataObjects []archive.DataObject
+		if from > max(lost.Start, j.Start) { // the log lacks the first offsets of a stand-in
+			dataObjects = append(dataObjects, c.DataObjects[i])
+			dataObjects[0].End = from
+		}
+		for from < lost.End {
+			d, err := j.prepareDataObject(ctx, j.newSpec(from, lost.End, math.MaxInt), nil)
+			if err != nil {
+				return err
+			} else if d == nil {
+				break
+			}
+			if err := j.putDataObject(ctx, d); err != nil {
+				return err
+			}
+			dataObjects, from = append(dataObjects, d.DataObject), d.End
+		}
+		c.DataObjects = slices.Replace(c.DataObjects, i, i+1, dataObjects...)
+	}
+	return nil
+}

@@ -1,0 +1,131 @@
+package broker
+
+import (
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/security/acl"
+	"github.com/karstlog/karst/internal/security/audit"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// responseEntry selects entries of a response. The zero value selects all.
+type responseEntry struct {
+	resourceType acl.ResourceType
+	name         string
+	numbered     bool
+	number       int // a partition of the topic, or else a position in the response
+}
+
+func entryAt(position int) responseEntry { return responseEntry{numbered: true, number: position} }
+
+func entryOfPartition(topic string, partition int32) responseEntry {
+	return responseEntry{acl.Topic, topic, true, int(partition)}
+}
+
+// resultSummary sums up the results of some entries.
+type resultSummary struct {
+	succeeded bool                    // at least one has
+	failure   *protocol.ResponseError // a timeout, or else the first
+}
+
+func (t resultSummary) with(r *protocol.ResponseError) resultSummary {
+	if r.Code == codeNone || r.Code == kerr.ElectionNotNeeded.Code {
+		t.succeeded = true
+	} else if t.failure == nil || r.Code == codeRequestTimedOut {
+		t.failure = r
+	}
+	return t
+}
+
+// summarizeResults sums up the results for the entry of each line, and for the whole response.
+func summarizeResults(lines []pendingLine, results []protocol.ResponseError) map[responseEntry]resultSummary {
+	summaries := map[responseEntry]resultSummary{{}: {}}
+	for i := range lines {
+		summaries[lines[i].entry] = resultSummary{}
+	}
+	for i := range results {
+		r := &results[i]
+		for _, e := range [...]responseEntry{
+			{},
+			entryAt(i), entryOfPartition(r.Topic, r.Partition),
+			{resourceType: acl.Topic, name: r.Topic},
+			{resourceType: acl.Group, name: r.Group},
+			{resourceType: acl.User, name: r.Name},
+		} {
+			if t, wanted := summaries[e]; wanted {
+				summaries[e] = t.with(r)
+			}
+		}
+	}
+	return summaries
+}
+
+// setOutcome gives a line its outcome.
+func (o *pendingAudit) setOutcome(e *audit.Event, t resultSummary) {
+	key := o.call.Key()
+	asynchronous := key == int16(kmsg.AlterPartitionAssignments) || key == int16(kmsg.AlterReplicaLogDirs)
+	switch {
+	case t.failure == nil && (asynchronous || o.intent.Async):
+		e.Outcome = audit.Started
+	case t.failure == nil:
+		e.Outcome = audit.Done
+	case mayStillTakeEffect(o.call, t.failure.Code) || o.call.Ctx().Err() != nil:
+		e.Outcome = audit.Unknown
+	case t.succeeded:
+		e.Outcome = audit.Partial
+	default:
+		e.Outcome = audit.Failed
+	}
+	if t.failure == nil {
+		return
+	}
+	e.Error = kerr.TypedErrorForCode(t.failure.Code).Message
+	// A reason may quote a value that the detail hides.
+	hides := key == kctlmsg.CreateMirrorKey || key == kctlmsg.ChangeMirrorKey || strings.Contains(e.Detail, kctlmsg.HiddenName)
+	if t.failure.Reason != "" && !hides {
+		e.Error += ": " + t.failure.Reason
+	}
+}
+
+// mayStillTakeEffect reports whether an error only says that the work has run out of time.
+// KctlFailure blames a missing controller for that.
+func mayStillTakeEffect(c *protocol.Call, code int16) bool {
+	return code == codeRequestTimedOut || code == codeNotController && time.Since(c.Received()) >= kctlmsg.Timeout
+}
+
+// kctlResults adds what the answers to kctl's requests tell in other ways than by their Failure.
+// inProgress says that kctl will repeat the request to learn the outcome.
+func kctlResults(req kmsg.Request, resp kmsg.Response, results []protocol.ResponseError,
+) (_ []protocol.ResponseError, inProgress bool) {
+	switch req.Key() {
+	case kctlmsg.StartReassignments.Key():
+		_, a, _ := kctlmsg.StartReassignments.Bodies(req, resp)
+		for _, f := range a.Reassignments {
+			results = append(results, protocol.ResponseError{Code: f.Code, Reason: f.Reason})
+		}
+	case kctlmsg.Remove.Key():
+		if _, a, _ := kctlmsg.Remove.Bodies(req, resp); a.Cancelled {
+			return []protocol.ResponseError{{Code: kerr.InvalidRequest.Code, Reason: "the decommission was cancelled"}}, false
+		}
+	case kctlmsg.Prune.Key():
+		if _, a, _ := kctlmsg.Prune.Bodies(req, resp); len(a.Strays) > 0 {
+			results = append(results, protocol.ResponseError{})
+		}
+	case kctlmsg.CreateBackup.Key():
+		_, a, _ := kctlmsg.CreateBackup.Bodies(req, resp)
+		if a.Backup != nil && a.Backup.Partial {
+			return []protocol.ResponseError{{}, {Code: codeUnknown, Reason: "the backup is partial"}}, false
+		}
+		return results, a.Backup == nil && len(results) == 0
+	case kctlmsg.StartRestore.Key():
+		if _, a, _ := kctlmsg.StartRestore.Bodies(req, resp); a.Busy() {
+			return nil, true
+		}
+	}
+	return results, false
+}

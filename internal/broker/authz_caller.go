@@ -1,0 +1,80 @@
+package broker
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/karstlog/karst/internal/security/acl"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// Caller is the sender of one of kctl's private requests. A permission on the cluster only allows
+// sending the request. The handler uses the Caller to leave out of its answer what the related
+// Kafka request would hide. A Caller is valid until the reply.
+type Caller struct {
+	authz *Authorizer
+	call  *protocol.Call
+}
+
+// Caller returns the sender of a call.
+func (g *Authorizer) Caller(c *protocol.Call) Caller { return Caller{g, c} }
+
+// May reports whether the caller has a permission, without writing to the audit log. It is for
+// resources that the request does not name.
+func (c Caller) May(op acl.Operation, t acl.ResourceType, name string) bool {
+	return c.authz.allows(c.call, op, t, name)
+}
+
+// Sees reports whether the caller may describe a resource.
+func (c Caller) Sees(t acl.ResourceType, name string) bool { return c.May(acl.Describe, t, name) }
+
+// Denied reports whether an ACL denies a permission, as opposed to none allowing it.
+func (c Caller) Denied(op acl.Operation, t acl.ResourceType, name string) bool {
+	d := c.Decide(op, t, name)
+	return !d.Allowed && d.Reason == acl.MatchingACL
+}
+
+// Require returns an error, and audits the refusal, unless the caller has a permission. It is for a
+// resource that the request names.
+func (c Caller) Require(op acl.Operation, t acl.ResourceType, name string) error {
+	return c.authz.check(c.call, op, t, name)
+}
+
+// RequireForChange is Require for a change, which the audit log gets with one line for each detail.
+func (c Caller) RequireForChange(op acl.Operation, t acl.ResourceType, name string, details ...string) error {
+	return c.authz.checkAppChange(c.call, op, t, name, details...)
+}
+
+// DecideForReader implements health.AuthorizeFunc: it is Decide, but an empty name stands for all names.
+func (c Caller) DecideForReader(op acl.Operation, t acl.ResourceType, name string) acl.Decision {
+	q := aclRequestOf(c.call.Identity(), op, t, name)
+	q.AllNames = name == ""
+	return c.authz.Decide(q)
+}
+
+// Decide is May with the reason.
+func (c Caller) Decide(op acl.Operation, t acl.ResourceType, name string) acl.Decision {
+	return c.authz.Decide(aclRequestOf(c.call.Identity(), op, t, name))
+}
+
+// RequireUndelete authorizes the restore of a deleted topic, which needs Read on its old name and
+// Create on its new one. A request for the status is not audited as a change.
+func (c Caller) RequireUndelete(q kctlmsg.UndeleteRequest) error {
+	if err := c.Require(acl.Read, acl.Topic, q.Topic.Name); err != nil {
+		return fmt.Errorf("topic %.249s: %w", q.Topic.Name, err)
+	}
+	name := cmp.Or(q.As, q.Topic.Name)
+	if q.Status && (c.May(acl.Create, acl.Cluster, acl.ClusterName) || c.May(acl.Create, acl.Topic, name)) {
+		return nil
+	}
+	if err := c.authz.checkCreateTopic(c.call, name, markIfDryRun(q.DryRun, "undelete of "+q.Topic.Name)); err != nil {
+		return fmt.Errorf("topic %.249s: %w", name, err)
+	}
+	return nil
+}
+
+// RequirePurge authorizes the erasure of a deleted topic.
+func (c Caller) RequirePurge(t kctlmsg.TopicRef, dryRun bool) error {
+	return c.authz.checkChange(c.call, acl.Delete, acl.Topic, t.Name, markIfDryRun(dryRun, "purge"))
+}

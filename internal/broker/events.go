@@ -1,0 +1,152 @@
+package broker
+
+import (
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/security/acl"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// EventRecorder writes the changes that users have ordered to the cluster's history. The console and the
+// HTTP API send Kafka requests as their user, so it sees theirs too.
+//
+// The audit log records every attempt. The history records only what has changed, and so reads the
+// response: only that says which entries have succeeded, and what they came to.
+type EventRecorder struct {
+	Record func(kctlmsg.Event) // must not wait
+
+	commits recentCommits
+}
+
+// eventBuilder adds the changes that a request has made.
+type eventBuilder func(*eventList, kmsg.Request, kmsg.Response)
+
+// Watch makes the APIs that change something record that.
+func (ch *EventRecorder) Watch(apis []protocol.API) {
+	all := eventBuilders()
+	for i, api := range apis {
+		if describe := all[api.Key]; describe != nil {
+			apis[i].Observe = func(c *protocol.Call, req kmsg.Request, resp kmsg.Response) {
+				l := eventListPool.Get().(*eventList)
+				l.call = c
+				describe(l, req, resp)
+				ch.record(l)
+				*l = eventList{}
+				eventListPool.Put(l)
+			}
+		}
+	}
+}
+
+func eventBuilders() map[int16]eventBuilder {
+	all := map[int16]eventBuilder{}
+	addKafkaEventBuilders(all)
+	addKctlEventBuilders(all)
+	return all
+}
+
+func (ch *EventRecorder) record(l *eventList) {
+	for _, e := range l.events {
+		ch.Record(kctlmsg.NewChangeEvent(l.call.Identity(), l.call.ClientID(), e))
+	}
+}
+
+// onAutoCreate returns a function that records a topic which was created for the caller. It may be
+// used after the call has ended.
+func (ch *EventRecorder) onAutoCreate(c *protocol.Call) func(topic string) {
+	if ch == nil {
+		return nil
+	}
+	who, clientID := c.Identity(), c.ClientID()
+	return func(topic string) {
+		ch.Record(kctlmsg.NewChangeEvent(who, clientID, topicEvent("topic-created", topic, "was created on first use")))
+	}
+}
+
+// eventList collects the changes of one request.
+type eventList struct {
+	call   *protocol.Call
+	events []kctlmsg.Event
+	head   string // the text of the last event without its details
+}
+
+// eventListPool saves an allocation for the requests that applications send too, such as LeaveGroup.
+var eventListPool = sync.Pool{New: func() any { return new(eventList) }}
+
+// add notes a change, unless its error code says that it was not made. The details follow the text
+// after a colon. Consecutive changes that differ only in them, as for partitions, become one event.
+func (l *eventList) add(code int16, e kctlmsg.Event, details string) {
+	const maxText = 1500
+	if e.Unconfirmed = code == codeRequestTimedOut; code != codeNone && !e.Unconfirmed {
+		return
+	}
+	if len(l.events) > 0 && l.head == e.Text && details != "" {
+		last := &l.events[len(l.events)-1]
+		if last.Unconfirmed == e.Unconfirmed && len(last.Text)+len(details) < maxText {
+			last.Text, last.Names = last.Text+"; "+details, slices.Compact(append(last.Names, e.Names...))
+			return
+		}
+	}
+	l.head = e.Text
+	if details != "" {
+		e.Text += ": " + details
+	}
+	l.events = append(l.events, e)
+}
+
+// addIfTimedOut is for an error code that stands in place of all entries of a response.
+func (l *eventList) addIfTimedOut(code int16, e kctlmsg.Event) {
+	if code != codeNone {
+		l.add(code, e, "")
+	}
+}
+
+const theCluster = "the cluster"
+
+func subjectEvent(name, subject, what string) kctlmsg.Event {
+	return kctlmsg.Event{Name: name, Subject: subject, Text: subject + " " + what}
+}
+
+func topicEvent(name, topic, what string) kctlmsg.Event {
+	e := subjectEvent(name, "topic "+topic, what)
+	e.Topic = topic
+	return e
+}
+
+// groupEvent is about a group's offsets in a topic, or about the whole group if topic is empty.
+func groupEvent(name, group, topic, what string) kctlmsg.Event {
+	if topic != "" {
+		what += " in topic " + topic
+	}
+	e := subjectEvent(name, "group "+group, what)
+	e.Group, e.Topic = group, topic
+	return e
+}
+
+// withSettings marks an event that needs the permission to describe settings.
+func withSettings(e kctlmsg.Event) kctlmsg.Event {
+	e.Setting = true
+	return e
+}
+
+// withResources lists further resources that a reader must be allowed to describe to see the details.
+func withResources(e kctlmsg.Event, t acl.ResourceType, names ...string) kctlmsg.Event {
+	for _, name := range names {
+		e.Names = append(e.Names, kctlmsg.EventResource{Type: int8(t), Name: name})
+	}
+	return e
+}
+
+// isKctlClient reports whether a call comes from kctl or the console.
+func isKctlClient(c *protocol.Call) bool { return c.Conn().ClientName == "kctl" }
+
+// isAdminTool is isKctlClient, but also accepts the default client id of Java's admin client, which
+// Kafka's tools have.
+func isAdminTool(c *protocol.Call) bool {
+	return isKctlClient(c) || strings.HasPrefix(c.ClientID(), "adminclient-")
+}

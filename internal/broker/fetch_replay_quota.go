@@ -1,0 +1,264 @@
+package broker
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/util/ratelimit"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/storage/commitlog"
+)
+
+// karst.replay.bytes.per.second is a fetch quota on replays: reads of records that must come from
+// the disk; see commitlog.ReplayLimit. All connections share the quota and take turns. A connection gets
+// its next portion of bytes once the rate has covered everything that was sent up to its last
+// portion. The portion goes to those of its partitions that have waited longest, and holds at least
+// one batch, so every partition makes progress.
+//
+// Unlike consumer_byte_rate, this quota concerns only some partitions of a fetch. Those are held
+// back, and the others are served as usual. So it never mutes a connection. It reports a throttle
+// time only to a connection that reads nothing else, because clients pause for that time.
+
+const (
+	// maxReplayDelay is the longest that a fetch with held partitions waits, and so the longest
+	// throttle time. A portion is what the rate allows in that time.
+	maxReplayDelay = 100 * time.Millisecond
+	// shortReplayDelay replaces maxReplayDelay for a fetch that omits the other partitions which its
+	// connection reads. The Java client omits partitions for which it has buffered records, and has
+	// only one fetch in flight.
+	shortReplayDelay = 10 * time.Millisecond
+	// growthCreditFactor lets readers catch up despite the replay quota: for each byte appended to
+	// a partition, each of its readers may read this many bytes without being charged.
+	growthCreditFactor = 2
+	// pageCacheProbeInterval is how often to check whether a throttled partition's records are now in the page
+	// cache.
+	pageCacheProbeInterval = 250 * time.Millisecond
+	// recentFetchWindow is how long after a fetch the connection still counts as a reader of that
+	// fetch's partitions.
+	recentFetchWindow = time.Second
+	// replayStateTTL is how long a connection keeps its quota-free bytes for a partition that it no
+	// longer fetches. It equals the default of max.poll.interval.ms.
+	replayStateTTL = 5 * time.Minute
+)
+
+// replayQuota holds the broker's state for karst.replay.bytes.per.second.
+type replayQuota struct {
+	rateLimiter ratelimit.Limiter
+	portion     atomic.Int64 // bytes
+	readers     sync.Map     // *replayer, by the id of its connection
+	throttled   prometheus.Counter
+}
+
+func newReplayQuota() *replayQuota {
+	return &replayQuota{
+		rateLimiter: ratelimit.Limiter{Burst: 2 * maxReplayDelay}, // covers the fetch's wait and the client's pause
+		throttled: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "karst_replay_throttle_seconds_total",
+			Help: "Time that consumers were delayed by the rate limit on reading old records, summed over all connections.",
+		}),
+	}
+}
+
+// SetReplayRate changes karst.replay.bytes.per.second, the limit on reads from the disk. 0 is no
+// limit.
+func (q *Quotas) SetReplayRate(perSecond int64) { q.replays.setRate(perSecond) }
+
+func (all *replayQuota) setRate(perSecond int64) {
+	if perSecond <= 0 {
+		perSecond = ratelimit.Unlimited
+	}
+	all.portion.Store(min(max(1, perSecond/int64(time.Second/maxReplayDelay)), 1<<30))
+	all.rateLimiter.SetRate(float64(perSecond))
+}
+
+// replayLimiter returns the state of the call's connection, or nil if no limit applies. No limit applies
+// to the console and the HTTP API, whose requests share connections and need an answer at once.
+func (q *Quotas) replayLimiter(c *protocol.Call) *replayLimiter {
+	if q == nil || !q.replays.rateLimiter.IsLimited() || c.Relayed() {
+		return nil
+	}
+	all, id := q.replays, c.Conn().ID
+	r, known := all.readers.Load(id)
+	if !known {
+		r, _ = all.readers.LoadOrStore(id, all.newReplayLimiter(time.Now()))
+		context.AfterFunc(c.Ctx(), func() { all.readers.Delete(id) })
+	}
+	return r.(*replayLimiter)
+}
+
+func (all *replayQuota) newReplayLimiter(now time.Time) *replayLimiter {
+	return &replayLimiter{all: all, turn: all.rateLimiter.Enqueue(0, now), parts: map[*replica.Partition]*replayedPartition{}}
+}
+
+// replayLimiter applies the replay quota to one connection. A fetch calls beginFetchAttempt, then
+// readLimitFor and countBytesRead for each partition, and then endFetchAttempt. It holds mu
+// meanwhile, since a connection may have several fetches in flight.
+type replayLimiter struct {
+	all *replayQuota
+
+	mu       sync.Mutex
+	turn     ratelimit.Position
+	parts    map[*replica.Partition]*replayedPartition // the partitions that the connection has replayed
+	prunedAt time.Time
+	othersAt time.Time // when it last fetched a partition that it does not replay
+	heldAt   time.Time // time of the last attempt, if that held a partition back
+
+	// The remaining fields describe the current attempt of a fetch.
+	now                  time.Time
+	unassigned           int                   // unassigned bytes of the portion, for newly found replays
+	limit                commitlog.ReplayLimit // of the current read
+	charged              int64
+	held, served, others bool
+}
+
+// replayedPartition is the quota state of a partition that a connection reads from the disk, or has
+// read from it.
+type replayedPartition struct {
+	readable  int64     // the partition's counter of bytes at the last read
+	credit    int64     // quota-free bytes earned by growth; negative after a larger batch
+	share     int       // bytes that the partition may read in the current turn
+	wanted    int       // bytes wanted by the last read; 0: that read was no replay
+	from      int64     // the offset of the last read
+	since     time.Time // time of its first replay
+	probedAt  time.Time // the time of the last read
+	grantedAt time.Time // when the partition was last granted bytes
+}
+
+// beginFetchAttempt starts one read of a fetch's partitions. If the quota grants the connection its
+// next portion of bytes, it divides that portion among the partitions.
+func (r *replayLimiter) beginFetchAttempt(items []fetchItem, now time.Time) {
+	r.now, r.unassigned, r.charged, r.held, r.served, r.others = now, 0, 0, false, false, false
+	if now.Sub(r.prunedAt) > replayStateTTL {
+		r.prunedAt = now
+		maps.DeleteFunc(r.parts, func(_ *replica.Partition, p *replayedPartition) bool {
+			return now.Sub(p.probedAt) > replayStateTTL
+		})
+	}
+	if r.all.rateLimiter.DelayUntil(r.turn, now) > 0 {
+		return
+	}
+	var waiting []*replayedPartition
+	for i := range items {
+		if p := r.parts[items[i].part]; p != nil && p.wanted > 0 {
+			waiting = append(waiting, p)
+		}
+	}
+	slices.SortStableFunc(waiting, func(a, b *replayedPartition) int { return a.grantedAt.Compare(b.grantedAt) })
+	r.unassigned = int(r.all.portion.Load())
+	for _, p := range waiting {
+		if r.unassigned > 0 {
+			p.share, p.grantedAt = min(r.unassigned, p.wanted), now
+			r.unassigned -= p.share
+		}
+	}
+}
+
+// readLimitFor returns the limit for a read of the item, or nil if the item is held back and must
+// not be read.
+func (r *replayLimiter) readLimitFor(it *fetchItem) *commitlog.ReplayLimit {
+	p := r.parts[it.part]
+	if p == nil {
+		r.limit = commitlog.ReplayLimit{Allowed: r.unassigned}
+		return &r.limit
+	}
+	p.credit += growthCreditFactor * (it.seen - p.readable)
+	p.readable = it.seen
+	if p.wanted == 0 {
+		p.share = r.unassigned
+	}
+	r.limit = commitlog.ReplayLimit{Allowed: int(min(max(p.credit, 0), 1<<29)) + p.share, Ongoing: p.wanted > 0}
+	if r.limit.Ongoing && r.limit.Allowed == 0 && p.from == it.from && r.now.Sub(p.probedAt) < pageCacheProbeInterval {
+		r.held = true
+		return nil
+	}
+	return &r.limit
+}
+
+// countBytesRead counts the n bytes that a read returned under the limit from readLimitFor. It
+// reports whether the limit has been slowing that partition down for a while.
+func (r *replayLimiter) countBytesRead(it *fetchItem, n int) (slowed bool) {
+	p, wanted := r.parts[it.part], r.limit.Wanted
+	if p == nil && wanted > 0 {
+		p = &replayedPartition{readable: it.seen, share: r.unassigned}
+		r.parts[it.part] = p
+	}
+	if wanted == 0 {
+		r.others = true
+		if p != nil {
+			*p = replayedPartition{readable: it.seen, since: p.since, probedAt: r.now}
+		}
+		return false
+	}
+	if p.since.IsZero() {
+		p.since = r.now
+	}
+	if p.share == 0 {
+		p.credit -= int64(n)
+	} else {
+		free := min(int64(n), max(p.credit, 0))
+		p.credit, r.charged = p.credit-free, r.charged+int64(n)-free
+	}
+	if !r.limit.Ongoing && n > 0 {
+		r.unassigned, p.grantedAt = max(0, r.unassigned-n), r.now
+	}
+	p.share, p.wanted, p.from, p.probedAt = 0, wanted, it.from, r.now
+	r.held, r.served = r.held || n == 0, r.served || n > 0
+	return n == 0 && r.now.Sub(p.since) >= recentFetchWindow
+}
+
+// replayOutcome says how the replay quota affects the response to a fetch.
+type replayOutcome struct {
+	served      bool          // the response has counted bytes, so the fetch must not read again
+	held        bool          // a partition is held back
+	maxDelay    time.Duration // if held: the longest that the fetch may wait
+	onlyReplays bool          // the connection reads nothing but replays
+}
+
+// endFetchAttempt finishes an attempt and charges the bytes that it has read to the quota.
+func (r *replayLimiter) endFetchAttempt() replayOutcome {
+	if r.charged > 0 {
+		r.turn = r.all.rateLimiter.Enqueue(r.charged, r.now)
+	}
+	if !r.heldAt.IsZero() {
+		r.all.throttled.Add(min(max(r.now.Sub(r.heldAt), 0), recentFetchWindow).Seconds())
+	}
+	r.heldAt = time.Time{}
+	if r.held {
+		r.heldAt = r.now
+	}
+	if r.others {
+		r.othersAt = r.now
+	}
+	o := replayOutcome{served: r.served, held: r.held, onlyReplays: r.now.Sub(r.othersAt) >= recentFetchWindow}
+	longest := maxReplayDelay
+	if !o.onlyReplays && !r.others {
+		longest = shortReplayDelay
+	}
+	if o.held {
+		o.maxDelay = min(r.all.rateLimiter.DelayUntil(r.turn, r.now), longest)
+	}
+	return o
+}
+
+// read reads one partition of a fetch. A nil replayer limits nothing.
+func (r *replayLimiter) read(it *fetchItem, q replica.ReadRequest) (replica.ReadResult, error) {
+	if r == nil {
+		return it.part.Read(q)
+	}
+	if q.Replay = r.readLimitFor(it); q.Replay == nil {
+		q.MaxBytes, q.WholeFirst = 0, false // the response still needs its offsets
+		return it.part.Read(q)
+	}
+	res, err := it.part.Read(q)
+	if r.countBytesRead(it, res.Slice.Len()) {
+		it.part.NoteThrottled(it.from)
+	}
+	return res, err
+}

@@ -1,0 +1,65 @@
+package broker
+
+import (
+	"errors"
+
+	"github.com/karstlog/karst/internal/util/memory"
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+// A small batch can decompress to gigabytes, and its header does not say so. While the pool for
+// validation is busy, a small batch is therefore tried in a pool of its own, with a low limit. If
+// it fails there, it queues with the large batches and is validated again.
+const (
+	smallBatchBytes        = 64 << 10
+	smallDecompressedBytes = 1 << 20
+)
+
+// admitFunc is batch.Admit or batch.AdmitLegacy.
+type admitFunc func([]byte, *batch.Rules) (batch.Admitted, error)
+
+// validateWithinBudget validates records once the budget has room for their decoder. If it makes a
+// new batch, p.rebuilt holds the memory reservation for that batch.
+func (p *produce) validateWithinBudget(records []byte, admit admitFunc) (batch.Admitted, error) {
+	budget := p.call.Memory()
+	p.rules.MaxRecordBytes = max(budget.RecordBytes, p.rules.MaxBytes)
+	need := batch.AdmitMemory(records, &p.rules)
+	if need == 0 {
+		return admit(records, &p.rules)
+	}
+	var ok bool
+	if p.rebuilt, ok = budget.Validation.Try(need); ok {
+		return p.validateInReservedMemory(records, admit)
+	}
+	p.wakes.Fire() // the request's earlier batches need not wait
+	if len(records) <= smallBatchBytes {
+		p.rules.MaxDecompressedBytes = smallDecompressedBytes
+		a, err := p.waitForMemoryAndValidate(budget.SmallValidation, records, admit)
+		p.rules.MaxDecompressedBytes = 0
+		if _, invalid := errors.AsType[*batch.InvalidError](err); !invalid {
+			return a, err
+		}
+	}
+	return p.waitForMemoryAndValidate(budget.Validation, records, admit)
+}
+
+func (p *produce) waitForMemoryAndValidate(
+	pool *memory.Pool, records []byte, admit admitFunc,
+) (a batch.Admitted, err error) {
+	if p.rebuilt, err = pool.WaitWeighted(p.call.Ctx(), batch.AdmitMemory(records, &p.rules), len(records)); err != nil {
+		return a, errTimedOut // the connection or the broker has ended; a client may retry
+	}
+	return p.validateInReservedMemory(records, admit)
+}
+
+// validateInReservedMemory validates records within reserved memory. It releases the decoder's
+// memory before the append, which may wait.
+func (p *produce) validateInReservedMemory(records []byte, admit admitFunc) (batch.Admitted, error) {
+	a, err := admit(records, &p.rules)
+	if a.Rebuilt {
+		p.rebuilt.Shrink(cap(a.Batch))
+	} else {
+		p.rebuilt.Release()
+	}
+	return a, err
+}

@@ -1,0 +1,89 @@
+package clusterview
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/group"
+	"github.com/karstlog/karst/internal/group/coordinator"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// Applications leave groups behind by the thousands, so a report measures only as many as a budget
+// allows. Its unit is a position: a group has one for each partition of its topics.
+const (
+	lagBudget = 500_000
+	// idleBudget is the part of lagBudget that groups without consumers may take. It is small because
+	// each of their positions lags, and so needs a probe.
+	idleBudget = 20_000
+	// topicCost is the memory for a group's progress in one topic, in positions.
+	topicCost = 8
+)
+
+// budgetEntry is what the budget needs to know of a group.
+type budgetEntry struct {
+	id     string
+	index  int // in the report
+	cost   int
+	usedMs int64
+	live   bool // it has consumers
+	// mayWarn says that the group can have a warning while it is idle. Newer experiments must not
+	// end that warning by taking the whole budget.
+	mayWarn bool
+}
+
+func budgetEntryOf(g *group.Group, im *metadata.Image, nowMs int64) budgetEntry {
+	a := g.Activity()
+	c := budgetEntry{
+		id: g.ID(), usedMs: g.LastUsedMs(), cost: len(coordinator.SharePartitions(g)),
+		live:    g.MemberCount() > 0 || !a.Joined && a.RanLong() && nowMs-a.LastMs <= kctlmsg.CommitGapMs,
+		mayWarn: a.Established() || a.ExpectedToReturn() || g.HasLostRecords() || g.Type() == group.Share,
+	}
+	count := func(topic string) {
+		if t, ok := im.Topic(topic); ok {
+			c.cost += topicCost + len(t.Partitions)
+		}
+	}
+	if g.MemberCount() > 0 && g.Type() != group.Share {
+		for _, topic := range g.Subscriptions() {
+			count(topic)
+		}
+	}
+	for topic := range g.CommittedTopics() {
+		if !g.Subscribed(topic) {
+			count(topic)
+		}
+	}
+	return c
+}
+
+// allocateBudget returns the claims to measure, the most important first. Those of live groups come before
+// all others. Notable ones get up to half of the share for idle groups, and the remainder
+// goes to those that were used last. A group may overdraw the budget, so none is too large for it.
+func allocateBudget(entries []budgetEntry, budget, idle int) (chosen []budgetEntry) {
+	slices.SortFunc(entries, func(a, b budgetEntry) int {
+		switch {
+		case a.live != b.live:
+			return oneIf(b.live) - oneIf(a.live)
+		case a.live || a.usedMs == b.usedMs: // the choice must not change with each heartbeat
+			return strings.Compare(a.id, b.id)
+		}
+		return cmp.Compare(b.usedMs, a.usedMs)
+	})
+	take := func(limit int, wanted func(budgetEntry) bool) (spent int) {
+		entries = slices.DeleteFunc(entries, func(c budgetEntry) bool {
+			if spent >= limit || !wanted(c) {
+				return false
+			}
+			chosen, spent = append(chosen, c), spent+max(c.cost, topicCost)
+			return true
+		})
+		return spent
+	}
+	idle = min(idle, budget-take(budget, func(c budgetEntry) bool { return c.live }))
+	idle -= min(idle/2, take(idle/2, func(c budgetEntry) bool { return c.mayWarn }))
+	take(idle, func(budgetEntry) bool { return true })
+	return chosen
+}

@@ -1,0 +1,78 @@
+package clusterview
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/internal/group/lag"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// pendingOffset is a committed offset with due records after it.
+type pendingOffset struct {
+	offset  int64
+	sinceMs int64 // when it was first seen in that state
+	ageMs   int64 // the partition's time lag
+	held    bool  // by an open transaction
+}
+
+// stallDetector follows the waits of a group in one topic from one measurement to the next.
+type stallDetector struct {
+	of        map[int32]pendingOffset // by partition
+	stalledMs int64                   // when the group was first found stalled, or 0 if it is not
+}
+
+// backdatePending lets a new coordinator go on with the waits that the stored activity and the records'
+// timestamps both show.
+func (o *observation) backdatePending(p *kctlmsg.GroupProgress) {
+	unchangedMs := p.AtMs - cmp.Or(p.Activity.MovedMs, p.Activity.LastMs)
+	for partition, w := range o.waiting {
+		w.sinceMs -= max(0, min(w.ageMs, unchangedMs))
+		o.waiting[partition] = w
+	}
+}
+
+// observe fills in Waiting and Stuck.
+func (ws *stallDetector) observe(p *kctlmsg.GroupProgress, o *observation) {
+	for _, partition := range slices.Sorted(maps.Keys(o.waiting)) {
+		w := o.waiting[partition]
+		if before, ok := ws.of[partition]; ok && before.offset == w.offset {
+			w.sinceMs = min(w.sinceMs, before.sinceMs)
+		}
+		o.waiting[partition] = w
+		one := kctlmsg.WaitingPartition{Partition: partition, Offset: w.offset, SinceMs: w.sinceMs}
+		addWaitingPartition(&o.Waiting, one)
+		o.positions[partition].Waiting = true
+		if o.Subscribed && !w.held && p.AtMs-max(w.sinceMs, p.Activity.BackMs) >= lag.UnusualDelayMs(p.Activity.Habit) {
+			addWaitingPartition(&o.Stuck, one)
+			o.positions[partition].Stuck = true
+		}
+	}
+	if o.Unmeasured > 0 && ws.of != nil { // a leader that does not answer ends no wait
+		maps.Copy(ws.of, o.waiting)
+	} else {
+		ws.of = o.waiting
+	}
+}
+
+// updateStalled fills in Stalled. A stall ends only with its waits, whatever the members do meanwhile.
+func (ws *stallDetector) updateStalled(p *kctlmsg.GroupProgress, o *observation) {
+	o.Stalled = o.Waiting.Partitions > 0 && o.Waiting.SinceMs <= ws.stalledMs
+	switch {
+	case o.Stalled:
+	case lag.Stalled(p, &o.TopicProgress):
+		o.Stalled, ws.stalledMs = true, p.AtMs
+	case o.Unmeasured == 0:
+		ws.stalledMs = 0
+	}
+}
+
+// addWaitingPartition counts a partition, and keeps the details of the one that has stood still for longest.
+func addWaitingPartition(all *kctlmsg.WaitingPartition, one kctlmsg.WaitingPartition) {
+	one.Partitions = all.Partitions + 1
+	if all.Partitions == 0 || one.SinceMs < all.SinceMs {
+		*all = one
+	}
+	all.Partitions = one.Partitions
+}

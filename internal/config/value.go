@@ -1,0 +1,266 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/internal/util/javanum"
+	"github.com/karstlog/karst/internal/util/timeparse"
+)
+
+// MaxValueBytes is the size of the longest string in Kafka's protocol. A client can neither send
+// nor receive a longer value.
+const MaxValueBytes = 1<<15 - 1
+
+// CheckSize rejects a new value that is longer than MaxValueBytes. It is not part of Option.Check,
+// because values that earlier releases stored, and those in a broker's file, remain valid.
+func CheckSize(name, value string) error {
+	if len(value) <= MaxValueBytes {
+		return nil
+	}
+	return fmt.Errorf("the value of %.256s has %d bytes, which exceeds the maximum value size of %d bytes",
+		name, len(value), MaxValueBytes)
+}
+
+// Check validates a value for the option; the error is a *ValueError in the words of Kafka's ConfigDef. Numbers may carry a
+// unit where the option has one ("7d", "512MiB").
+func (o Option) Check(value string) error {
+	_, err := o.Canonical(value)
+	return err
+}
+
+// Canonical checks a value and returns it in the form to parse and compare: trimmed, numbers bare and in the option's unit,
+// lists joined by a comma alone. Text is the form to show, StoredText the one to store.
+func (o Option) Canonical(value string) (string, error) {
+	v := strings.TrimSpace(value)
+	out, reason := o.parse(v)
+	if o.IsAmbiguous(v) {
+		reason = "The unit M is ambiguous in a duration; " + AmbiguousUnitHint(v)
+	}
+	if reason == "" && o.check != nil {
+		reason = o.check(out)
+	}
+	if reason != "" {
+		lo, hi, bounded := strings.Cut(strings.Trim(o.Valid, "[]"), ",...,")
+		if bounded && strings.HasPrefix(o.Name, "karst.") { // Kafka's own options keep Kafka's words
+			reason += "; the valid range is " + lo + " to " + hi
+		}
+		return "", &ValueError{Name: o.Name, Value: value, Reason: reason, Sensitive: o.IsSecretValue(v)}
+	}
+	return out, nil
+}
+
+// parse converts v to its canonical form, and checks only that it fits the option's type. If v does
+// not, reason says why.
+func (o Option) parse(v string) (out, reason string) {
+	switch o.Type {
+	case TypeBoolean:
+		switch strings.ToLower(v) {
+		case "true", "false":
+			return strings.ToLower(v), ""
+		}
+		return "", "Expected value to be either true or false"
+	case TypeShort:
+		return o.parseInt(v, 16)
+	case TypeInt:
+		return o.parseInt(v, 32)
+	case TypeLong:
+		return o.parseInt(v, 64)
+	case TypeDouble:
+		return o.parseDouble(v)
+	case TypeList:
+		return parseList(v)
+	}
+	if d, ok := strings.CutPrefix(v, "by_duration:"); ok && o.Name == "share.auto.offset.reset" {
+		return "by_duration:" + strings.NewReplacer(",", ".", "+", "").Replace(strings.ToUpper(d)), "" // as Java reads it
+	}
+	return v, ""
+}
+
+// parseList returns the canonical form of a list value. It drops duplicates, as Kafka does.
+func parseList(v string) (out, reason string) {
+	list := SplitList(v)
+	if slices.Contains(list, "") {
+		return "", "Values must not be empty"
+	}
+	return AppendList("", strings.Join(list, ",")), ""
+}
+
+func (o Option) parseInt(v string, bits int) (out, reason string) {
+	n, err := strconv.ParseInt(v, 10, bits)
+	if err != nil && o.Unit != NoUnit {
+		n, err = parseUnit(v, o.Unit)
+		if limit := int64(1)<<(bits-1) - 1; n > limit || n < -limit-1 {
+			err = strconv.ErrRange
+		}
+	}
+	if err != nil {
+		return "", "Not a number of type " + o.Type.String() + o.unitHint()
+	}
+	return strconv.FormatInt(n, 10), ""
+}
+
+func (o Option) parseDouble(v string) (out, reason string) {
+	f, err := strconv.ParseFloat(v, 64)
+	if err != nil && o.Unit != NoUnit {
+		var n int64
+		n, err = parseUnit(v, o.Unit)
+		f = float64(n)
+	}
+	if err != nil || math.IsNaN(f) || math.IsInf(f, 0) {
+		return "", "Not a number of type DOUBLE" + o.unitHint()
+	}
+	return javanum.Double(f), ""
+}
+
+// unitHint returns the hint about units that is appended to the error for an invalid number.
+func (o Option) unitHint() string {
+	switch o.Unit {
+	case NoUnit:
+		return ""
+	case Bytes:
+		return " (expected a number of bytes, or a size with the unit KiB, MiB, GiB or TiB)"
+	}
+	return " (expected a number of " + unitNames[o.Unit] + ", or a duration with the unit ms, s, m, h or d)"
+}
+
+var unitNames = [...]string{"", "bytes", "milliseconds", "seconds", "minutes", "hours"}
+
+// unitSize is the size of a unit in bytes or milliseconds.
+var unitSize = [...]int64{NoUnit: 1, Bytes: 1, Milliseconds: 1, Seconds: 1000, Minutes: 60_000, Hours: 3_600_000}
+
+// IsAmbiguous reports whether value is a duration with a capital M, which some read as minutes and
+// others as months.
+func (o Option) IsAmbiguous(value string) bool {
+	number, ok := strings.CutSuffix(strings.TrimSpace(value), "M")
+	return ok && o.Unit > Bytes && isDecimal(strings.TrimSpace(number))
+}
+
+// CheckAmbiguous refuses an ambiguous duration for an option of any scope. It is for clients, which
+// check before they send anything.
+func CheckAmbiguous(name, value string) error {
+	for _, s := range Scopes() {
+		if o, _ := Lookup(s, name); o.IsAmbiguous(value) {
+			return o.Check(value)
+		}
+	}
+	return nil
+}
+
+// AmbiguousUnitHint says what to write in place of an ambiguous duration.
+func AmbiguousUnitHint(value string) string {
+	return timeparse.MonthsOrMinutesHint(strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(value), "M")))
+}
+
+var errUnit = errors.New("not a number with a unit")
+
+// parseUnit reads "512MiB", "1.5h" or "1h30m" as a whole number of units u. A fractional result
+// ("1500ms" in seconds) is an error.
+func parseUnit(v string, u Unit) (n int64, err error) {
+	var ok bool
+	if u != Bytes {
+		n, ok = timeparse.DurationIn(v, time.Duration(unitSize[u])*time.Millisecond)
+	} else if suffix := strings.TrimLeft(v, "0123456789."); suffix != "" && suffix != v {
+		n, ok, _ = humanize.ParseSize(v)
+	}
+	if !ok {
+		return 0, errUnit
+	}
+	return n, nil
+}
+
+// SplitList splits the value of a LIST option: by commas, blanks around them dropped; the empty value has no elements.
+func SplitList(v string) []string {
+	v = strings.TrimSpace(v)
+	if v == "" {
+		return nil
+	}
+	parts := strings.Split(v, ",")
+	for i, p := range parts {
+		parts[i] = strings.TrimSpace(p)
+	}
+	return parts
+}
+
+// AppendList is IncrementalAlterConfigs' APPEND: existing elements are not added again.
+func AppendList(current, add string) string {
+	list := SplitList(current)
+	has := setOf(list)
+	for _, a := range SplitList(add) {
+		if !has[a] {
+			list, has[a] = append(list, a), true
+		}
+	}
+	return strings.Join(list, ",")
+}
+
+// SubtractList is IncrementalAlterConfigs' SUBTRACT: missing elements are ignored, and removing all leaves the empty value,
+// not the default.
+func SubtractList(current, remove string) string {
+	gone := setOf(SplitList(remove))
+	return strings.Join(slices.DeleteFunc(SplitList(current), func(c string) bool { return gone[c] }), ",")
+}
+
+func setOf(list []string) map[string]bool {
+	set := make(map[string]bool, len(list))
+	for _, e := range list {
+		set[e] = true
+	}
+	return set
+}
+
+// century stands for "never" where durations are added or compared.
+const century = 100 * 365 * 24 * time.Hour
+
+// millis turns a number of milliseconds into a duration: -1 stays -1 ("no limit"), and an overflow saturates.
+func millis(n int64) time.Duration {
+	switch {
+	case n < 0:
+		return -1
+	case n > math.MaxInt64/int64(time.Millisecond):
+		return math.MaxInt64
+	}
+	return time.Duration(n) * time.Millisecond
+}
+
+// Text checks a value and returns the text that clients see. It is the canonical form, which is
+// what Kafka answers, except that a decimal number keeps its digits: Terraform and Strimzi would
+// take the 0.5 that Kafka makes of 0.50 for a change.
+func (o Option) Text(value string) (string, error) {
+	canonical, err := o.Canonical(value)
+	if value = strings.TrimSpace(value); err == nil && o.Type == TypeDouble && isDecimal(value) {
+		return value, nil
+	}
+	return canonical, err
+}
+
+// isDecimal reports whether v is a plain decimal number. Units do not count, nor do the
+// hexadecimal numbers and underscores that Go reads.
+func isDecimal(v string) bool {
+	_, err := strconv.ParseFloat(v, 64)
+	return err == nil && strings.Trim(v, "0123456789.eE+-") == ""
+}
+
+// StoredText validates a value and returns the text to store. That is the result of Text, except that
+// a 0 becomes exactZero for the options in which earlier releases gave 0 another meaning.
+func (o Option) StoredText(value string) (string, error) {
+	text, err := o.Text(value)
+	if text == "0" && hasExactZero(o.Name) {
+		return exactZero, err
+	}
+	return text, err
+}
+
+// displayText is Option.Text for a value that was checked when it was set.
+func (o *Option) displayText(raw string) string {
+	if v, err := o.Text(raw); err == nil {
+		return v
+	}
+	return raw
+}

@@ -1,0 +1,126 @@
+package console
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/internal/console/page"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/ops/operr"
+	"github.com/karstlog/karst/internal/security/acl"
+	"github.com/karstlog/karst/internal/util/humanize"
+)
+
+// HealthChecker has the result of this broker's last examination of the cluster, which all pages share.
+// It was made with more permissions than a user may have.
+type HealthChecker interface {
+	// Last answers at once, and orders the next examination.
+	Last() health.Result
+	// Await waits for an examination that is due, until the context ends.
+	Await(context.Context) health.Result
+}
+
+const (
+	// healthCheckWait is how long an answer that nothing will refresh waits for an examination.
+	healthCheckWait = 3 * time.Second
+	// staleFindings is the age from which a page asks again soon. Only a result that nobody has
+	// read for a while gets so old.
+	staleFindings = 45 * time.Second
+)
+
+// healthResult returns the shared result, and puts its age on the page. Its findings are those that
+// the user may see, and include the bad news that the read model has had since. Call it once.
+func (v *request) healthResult() (r health.Result) {
+	if !v.mayDescribeCluster() {
+		v.Examined = "Findings from kctl doctor are hidden because you do not have the Describe permission on the cluster."
+		return r
+	}
+	outage := v.view.Controller < 0 || len(v.view.Unreported) > 0 // an examination may take long then
+	if v.Live && v.Format() == "" || outage || v.posted() {
+		r = v.Findings.Last()
+	} else {
+		ctx, cancel := context.WithTimeout(v.ctx, healthCheckWait)
+		defer cancel()
+		r = v.Findings.Await(ctx)
+	}
+	age := time.Since(r.Began)
+	v.Soon = age > staleFindings
+	if r.Succeeded() {
+		v.Examined = "Health checks last ran " + humanize.Duration(max(time.Second, age.Round(time.Second))) + " ago."
+	}
+	cluster := v.healthCluster()
+	if current := r.WithoutRecovered(cluster); len(current) < len(r.Findings) && v.view.At.After(r.Began) {
+		r.Findings, v.Soon = current, true
+	}
+	r.Findings = v.redact(r.WithQuickCheck(health.QuickCheck(cluster, time.Now())))
+	const unchecked = "logs, topics, transactions, groups, mirrors and backups"
+	if r.Err != nil {
+		gap := health.DataGap{What: unchecked, Why: "the health checks failed to run: " + operr.Reword(r.Err.Error())}
+		r.Findings = append(r.Findings, gap.Finding())
+	} else if !r.Succeeded() {
+		const note = "Not checked yet: " + unchecked + ". This broker is checking them now."
+		if v.Format() == "" {
+			v.Note(page.Info, note)
+		} else {
+			v.MarkIncomplete(note)
+		}
+	}
+	return r
+}
+
+func (v *request) redact(found []health.Finding) (visible []health.Finding) {
+	for _, f := range found {
+		if f, shown := health.Redact(f, v.decideForReader); shown {
+			visible = append(visible, f)
+		}
+	}
+	return visible
+}
+
+// hiddenResourceFindings returns the findings that say what `kctl doctor` could not check for this user.
+func (v *request) hiddenResourceFindings() (out []health.Finding) {
+	partitions, settings := 0, !v.may(acl.DescribeConfigs, acl.Cluster, acl.ClusterName)
+	for _, t := range v.view.Topics {
+		if !v.seesTopic(t.Name) {
+			partitions += t.Partitions
+		} else if !v.may(acl.DescribeConfigs, acl.Topic, t.Name) {
+			settings = true
+		}
+	}
+	if partitions > 0 {
+		out = append(out, health.HiddenPartitionsFinding(partitions))
+	}
+	if settings {
+		out = append(out, health.DataGap{
+			What: "some settings", Why: "you do not have the DescribeConfigs permission",
+			Excused: true,
+		}.Finding())
+	}
+	return out
+}
+
+// findingsByTopic sorts out the findings about topics. A group's trouble is not its topic's.
+func findingsByTopic(r health.Result) map[string][]health.Finding {
+	all := map[string][]health.Finding{}
+	for _, f := range r.Findings {
+		if f.Group != "" || f.ID == health.NotCheckedID {
+			continue
+		}
+		all[f.Topic] = append(all[f.Topic], f)
+		for _, named := range f.Names {
+			if named.Type == acl.Topic && named.Name != f.Topic {
+				all[named.Name] = append(all[named.Name], f)
+			}
+		}
+	}
+	return all
+}
+
+// showFindingsAbout adds the findings about a page's subject, and those that say what a failure has
+// left unchecked in the given parts.
+func showFindingsAbout(v *request, parts health.SnapshotParts, about func(health.Finding) bool) {
+	showSomeFindings(v, slices.DeleteFunc(v.healthResult().Findings, func(f health.Finding) bool {
+		return !about(f) && !f.LeavesUnchecked(parts)
+	}))
+}

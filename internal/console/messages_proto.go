@@ -1,0 +1,98 @@
+package console
+
+import (
+	"context"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/internal/console/recordview"
+	"github.com/karstlog/karst/internal/ops/operr"
+	"github.com/karstlog/karst/internal/ops/recordops"
+	"github.com/karstlog/karst/internal/ops/schemaops"
+	"github.com/karstlog/karst/internal/schema/registry/state"
+)
+
+const (
+	// suggestionTime limits how long an unavailable registry delays a page that does not need it.
+	suggestionTime = time.Second
+	maxSuggestions = 1000
+)
+
+// protoPart has the names under which the user chooses plain Protobuf for values or for keys.
+type protoPart struct {
+	label                    string
+	subject, message         string // query parameters
+	subjectFlag, messageFlag string // of kctl
+}
+
+var (
+	protoValues = protoPart{"Protobuf", recordview.ProtoSubject, recordview.ProtoMessage, "--proto-subject", "--message"}
+	protoKeys   = protoPart{
+		"Key Protobuf", recordview.KeyProtoSubject, recordview.KeyProtoMessage, "--key-proto-subject", "--key-message",
+	}
+	protoParts = []protoPart{protoValues, protoKeys}
+)
+
+// choose returns nil without a subject. It returns the subject's messages even if the chosen one is
+// missing or wrong.
+func (p protoPart) choose(v *request, subject, message string) (_ *recordops.Unframed, messages []string, _ error) {
+	if subject == "" {
+		return nil, nil, nil
+	}
+	chosen, err := recordops.LatestProtobuf(v.ctx, schemaops.New(v.ops()), subject)
+	if err != nil {
+		return nil, nil, toHTTPError(operr.Wrap(p.label+" subject", err))
+	}
+	unframed, err := chosen.Message(message)
+	if err != nil {
+		err = invalid("%s message: %v", p.label, err)
+	}
+	return unframed, chosen.Messages(), err
+}
+
+// protoParams returns the query parameters that choose plain Protobuf.
+func protoParams(v *request) url.Values {
+	params := url.Values{}
+	for _, p := range protoParts {
+		for _, name := range []string{p.subject, p.message} {
+			if text := strings.TrimSpace(v.param(name)); text != "" {
+				params.Set(name, text)
+			}
+		}
+	}
+	return params
+}
+
+// chooseProtobuf applies the subjects and messages that the query parameters choose for keys and
+// values without a schema id.
+func (b *recordBrowser) chooseProtobuf() error {
+	b.style.Proto = protoParams(b.v)
+	for i, to := range []**recordops.Unframed{&b.codec.Unframed, &b.codec.UnframedKey} {
+		p := protoParts[i]
+		subject, message := b.style.Proto.Get(p.subject), b.style.Proto.Get(p.message)
+		if subject == "" && message != "" {
+			return invalid("To use the %[1]s message field, also enter a %[1]s subject.", p.label)
+		}
+		unframed, messages, err := p.choose(b.v, subject, message)
+		*to, b.protoMessages = unframed, append(b.protoMessages, messages...)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// suggestSubjects returns the subjects that the user may choose, if any of the listed values could
+// be Protobuf without a schema id.
+func (b recordBrowser) suggestSubjects(lines []recordview.Record) []string {
+	if len(b.style.Proto) == 0 && !slices.ContainsFunc(lines, recordview.Record.HasBinaryValue) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(b.v.ctx, suggestionTime)
+	defer cancel()
+	// After a failure, the user can still type a subject.
+	subjects, _ := schemaops.New(b.v.ops()).Subjects(ctx, state.Filter{Prefix: state.AllContexts})
+	return subjects[:min(len(subjects), maxSuggestions)]
+}

@@ -1,0 +1,96 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/console/page"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/operr"
+)
+
+// ops returns the client for package ops, whose operations the console shares with kctl. The client
+// has the permissions of the logged-in user.
+func (v *request) ops() ops.Client {
+	return ops.Client{
+		Kafka: v.client, Admin: v.admin, Timeout: pageTimeout, Now: time.Now,
+		Derive: v.connect, Warn: v.warn,
+	}
+}
+
+// warn adds a warning, unless the page already shows it in the message of the action that led here.
+// The warnings of a posted form are all kept, because they become that message.
+func (v *request) warn(format string, args ...any) {
+	text := operr.WithoutCodes(fmt.Sprintf(format, args...))
+	if v.posted() || !slices.ContainsFunc(v.Notes, func(n page.Note) bool { return strings.Contains(n.Text, text) }) {
+		v.Note(page.Warn, text)
+	}
+}
+
+// connect returns a Kafka client with the user's permissions. Package userconn says why the check of
+// the login comes second.
+func (v *request) connect(more ...kgo.Opt) (*kgo.Client, error) {
+	client, err := v.Relay.Client(v.identity(), more...)
+	if err != nil || v.auth.Revoked == nil {
+		return client, err
+	}
+	if err := v.auth.Revoked(); err != nil {
+		client.Close()
+		return nil, err
+	}
+	return client, nil
+}
+
+// detachFromSession wraps a step that may end the user's own login, and must not be left half done by
+// that. A revocation by somebody else still closes the step's connections.
+func detachFromSession(step ops.Step) ops.Step {
+	return func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), pageTimeout)
+		defer cancel()
+		return step(ctx)
+	}
+}
+
+var statusByErrorKind = map[operr.Kind]int{
+	operr.Invalid: http.StatusBadRequest, operr.NotFound: http.StatusNotFound, operr.Conflict: http.StatusConflict,
+	operr.Precondition: http.StatusConflict, operr.Timeout: http.StatusServiceUnavailable,
+}
+
+// toHTTPError turns the error of an operation into an error with an HTTP status and a text for the
+// page. It returns nil for nil.
+func toHTTPError(err error) error {
+	if several, ok := errors.AsType[*operr.MultiError](err); ok {
+		return httpError{statusOf(toHTTPError(several.First())), err.Error()}
+	}
+	if errors.Is(err, operr.ErrDenied) {
+		return httpError{http.StatusForbidden, err.Error()}
+	}
+	for e := err; e != nil; {
+		f, ok := errors.AsType[*operr.Error](e)
+		if !ok {
+			break
+		}
+		if f.Kind != 0 {
+			return httpError{statusByErrorKind[f.Kind], err.Error()}
+		}
+		e = f.Err
+	}
+	if errors.Is(err, kerr.UnknownTopicOrPartition) {
+		return httpError{http.StatusNotFound, err.Error()}
+	}
+	if b, ok := errors.AsType[*operr.BrokerError](err); ok {
+		return withBrokerMessage(err, b.Message)
+	}
+	return err
+}
+
+// asSentence turns a message of package ops, which begins with a word in lower case, into a sentence.
+func asSentence(message string) string { return strings.ToUpper(message[:1]) + message[1:] + "." }

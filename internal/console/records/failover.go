@@ -1,0 +1,66 @@
+package records
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/util/timeutil"
+)
+
+const (
+	failoverTimeout = 5 * time.Second
+	failoverBackoff = 100 * time.Millisecond
+)
+
+// Failover lets the requests of one page follow leader changes. They share one time limit, so many
+// unavailable partitions delay the page no more than one. It is not safe for concurrent use.
+type Failover struct {
+	Lookup func() (*metadata.Topic, bool) // returns the topic's current metadata
+
+	deadline time.Time
+}
+
+// withLeaders calls request with the current leaders, and again while it fails because of a leader
+// change.
+func (t Reader) withLeaders(ctx context.Context, request func(Reader) error) error {
+	f := t.Failover
+	if f == nil {
+		return request(t)
+	}
+	for {
+		began := time.Now()
+		t.Topic = f.current(t.Topic)
+		err := request(t)
+		if !mayBeLeaderChange(err) {
+			return err
+		}
+		if f.deadline.IsZero() {
+			f.deadline = began.Add(failoverTimeout)
+		}
+		unchanged := slices.EqualFunc(t.Partitions, f.current(t.Topic).Partitions,
+			func(a, b metadata.Partition) bool { return a.Leader == b.Leader })
+		if unchanged && time.Now().After(f.deadline) || !timeutil.Sleep(ctx.Done(), failoverBackoff) {
+			return err
+		}
+	}
+}
+
+func (f *Failover) current(t *metadata.Topic) *metadata.Topic {
+	if now, ok := f.Lookup(); ok {
+		return now
+	}
+	return t
+}
+
+// mayBeLeaderChange is false for a partition without a leader, which has no replica to elect.
+func mayBeLeaderChange(err error) bool {
+	if code, ok := errors.AsType[*kerr.Error](err); ok {
+		return code == kerr.NotLeaderForPartition || code == kerr.OffsetNotAvailable
+	}
+	return err != nil && !errors.Is(err, errLoading)
+}

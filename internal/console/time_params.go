@@ -1,0 +1,71 @@
+package console
+
+import (
+	"fmt"
+	"strings"
+	"time"
+	_ "time/tzdata" // container images and minimal systems have no zone files
+
+	"github.com/karstlog/karst/internal/console/page"
+	"github.com/karstlog/karst/internal/util/timeparse"
+)
+
+// A form with a time sends the browser's zone in the parameter zone, so that its address means the
+// same instant in every browser. Without scripts, times are both shown and read in UTC.
+
+// parseTime reads a time as kctl does, but in the browser's zone unless the text names another.
+func (v *request) parseTime(text string) (time.Time, error) {
+	text = strings.TrimPrefix(strings.TrimSpace(text), "@")
+	zone, err := time.LoadLocation(v.param("zone"))
+	if err != nil || zone == time.Local {
+		zone = time.UTC
+		if timeparse.HasNoZone(text) {
+			return time.Time{}, invalid("Your time zone %.60q is unknown. Add a UTC offset such as +01:00 to the time.",
+				v.param("zone"))
+		}
+	}
+	_, noAge := timeparse.Duration(text)
+	switch number := strings.Trim(text, "+-.0123456789") == "" && strings.Count(text, "-") < 2; {
+	case number && (text == "" || strings.ContainsAny(text, "+-.")): // it is probably meant as a shift
+		return time.Time{}, invalid("%q is not a valid time. Use a format such as 2026-01-31 14:30 or -2h.", text)
+	case !number && noAge == nil:
+		text = "-" + text // nothing lies in the future
+	}
+	t, err := timeparse.TimeIn(text, time.Now(), zone)
+	if err != nil {
+		return time.Time{}, invalid("%s.", err)
+	}
+	if t.Unix() < 0 {
+		return time.Time{}, invalid("%q is not a time after 1970.", text)
+	}
+	return t.In(zone), nil
+}
+
+// timeParam reads a time from the page's address, and shows how it was interpreted.
+func (v *request) timeParam(name string) (time.Time, error) {
+	text := strings.TrimSpace(v.param(name))
+	t, err := v.parseTime(text)
+	if err != nil || v.Format() != "" {
+		return t, err
+	}
+	understood := t.Format("Monday, 2006-01-02 15:04:05 ") + t.Location().String()
+	if t.Location() != time.UTC {
+		understood += t.UTC().Format(" (2006-01-02 15:04:05 UTC)")
+	}
+	v.Note(page.Info, fmt.Sprintf("%.60q is interpreted as %s.", text, understood))
+	if timeparse.MayBeSecondsOrYear(text) {
+		v.Note(page.Warn, fmt.Sprintf(timeparse.WrongUnitWarning+".", text))
+	}
+	return t, nil
+}
+
+// pinTime adds its UTC offset to a local time in the page's address, before a form shows it. The
+// time then keeps its meaning if somebody in another zone opens the address and submits the form.
+func (v *request) pinTime(name string) {
+	if t, err := v.parseTime(v.param(name)); err == nil && timeparse.HasNoZone(strings.TrimSpace(v.param(name))) {
+		address, q := *v.URL, v.URL.Query()
+		q.Set(name, t.Format("2006-01-02 15:04:05.999999999 -07:00"))
+		address.RawQuery = q.Encode()
+		v.URL = &address
+	}
+}

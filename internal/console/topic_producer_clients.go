@@ -1,0 +1,48 @@
+package console
+
+import (
+	"cmp"
+	"math"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/console/page"
+	"github.com/karstlog/karst/protocol"
+)
+
+// producerClientsTable shows which clients write to a topic, and which of them are refused.
+func producerClientsTable(v *request, t *metadata.Topic) {
+	var brokers []int32
+	for _, p := range t.Partitions {
+		for _, id := range p.Replicas {
+			brokers = append(brokers, int32(id))
+		}
+	}
+	ctx, cancel := v.shortContext()
+	defer cancel()
+	writers, now := v.ops().Writers(ctx, brokers, t.Name), time.Now()
+	at := func(agoMs int64) any {
+		if agoMs < 0 {
+			return page.DisplayValue{As: "never"}
+		}
+		return now.Add(-time.Duration(agoMs) * time.Millisecond)
+	}
+	var rows [][]any
+	for _, w := range writers.ByTopic[t.Name] {
+		rows = append(rows, []any{
+			w.ClientID, cmp.Or(w.User, protocol.Anonymous), w.Host, math.Round(10*w.RecordRate) / 10, page.Rate(w.ByteRate),
+			at(w.WroteAgoMs), toneIf(w.ErrorCount > 0, page.Warn, w.ErrorCount), at(w.ErrorAgoMs), w.Error,
+			toneIf(w.Throttles > 0, page.Warn, w.Throttles), w.AcksText(),
+		})
+	}
+	table := v.Table("Writers",
+		"Client, User, Host, Records per second, Rate, Last write, Refusals, Last refusal, Error, Throttled, Acks", rows)
+	table.Title = "Producer clients" // exports know the table as "writers"
+	table.AboveCharts, table.Empty = true, "No client has produced to this topic in the last week. This list is reset when "+
+		"the brokers restart."
+	if len(writers.Missing) > 0 {
+		table.Empty = "Unknown."
+		v.Note(page.Warn, "The list of producers may be incomplete: "+strings.Join(writers.Missing, "; ")+".")
+	}
+}

@@ -1,0 +1,312 @@
+// Package coordinator runs the consumer groups of this broker. A group's coordinator is the leader of the __consumer_offsets
+// partition that its id hashes to. Each such partition has a shard, which is loaded when this broker becomes its leader and
+// dropped when the leadership ends.
+//
+// A shard drives the state machines of package group. It decides under its lock, appends the records outside the lock, and
+// responds once the high watermark has passed them. Records queued during an append form the next batch.
+//
+// A shard's lock is a leaf lock. No code blocks or writes while holding it.
+//
+// Offsets and classic groups show only committed state, so a failover takes back nothing that a
+// client has seen. The newer group types change their members ahead of the log and hold the
+// responses back, so that heartbeats need not queue behind writes; a refused write reloads the
+// group. Assignors run outside the lock, so that a large group does not stall the others.
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/group"
+	"github.com/karstlog/karst/internal/group/consumer"
+	"github.com/karstlog/karst/internal/group/share"
+	"github.com/karstlog/karst/internal/group/share/store"
+	"github.com/karstlog/karst/internal/group/streams"
+	"github.com/karstlog/karst/internal/util/taskhealth"
+	"github.com/karstlog/karst/internal/util/tasks"
+	"github.com/karstlog/karst/internal/util/uuid"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// Topic is the internal topic that stores groups and their offsets.
+const Topic = metadata.OffsetsTopic
+
+// Errors that make a client find the coordinator again or retry later.
+var (
+	ErrNotCoordinator = errors.New("this broker is not the coordinator for the group") // NOT_COORDINATOR
+	ErrLoading        = errors.New("the coordinator is still loading its partition")   // COORDINATOR_LOAD_IN_PROGRESS
+	ErrNotAvailable   = errors.New("the coordinator is temporarily unavailable")       // COORDINATOR_NOT_AVAILABLE
+)
+
+// Options configures a Coordinator.
+type Options struct {
+	BrokerID metadata.BrokerID
+	Set      *replica.Set
+	Config   config.Groups
+	Static   map[string]string // the settings that the broker was started with
+	// Subscribe subscribes to the same metadata images that Set follows.
+	Subscribe func() replica.Subscription
+	Wall      func() time.Time // nil: time.Now
+	// Cutoff returns the time of Wall since which the cluster has run for a term. nil: it always ran.
+	Cutoff      func(retention time.Duration) time.Time
+	RecordEvent func(kctlmsg.Event) // adds to the history; it may be nil
+	Logger      *slog.Logger
+	Failures    *taskhealth.Tracker
+	Registry    prometheus.Registerer // nil: nothing is counted
+	// ShareStates has the start offsets of share groups.
+	ShareStates *store.Store
+	ShareQueues ShareQueues
+	// MeasureRemote measures offsets in partitions that another broker leads and returns the results in order. Missing results
+	// count as unknown. It may be nil.
+	MeasureRemote func(ctx context.Context, leader metadata.BrokerID, places []LagQuery) []LagResult
+	// SyncMetadata waits until Set has all metadata that was committed before the call. It may be nil.
+	SyncMetadata func(context.Context) error
+	// SaveDeleted stores the offsets of a deleted topic before they are dropped. It may be nil.
+	SaveDeleted func(ctx context.Context, topic uuid.UUID, offsets []*wire.PbRetainedOffset) error
+}
+
+// Coordinator coordinates the groups of this broker. It has one shard for each partition of
+// __consumer_offsets that the broker leads.
+type Coordinator struct {
+	// SyncShare carries out a share group's Sync. It is set before the first request.
+	SyncShare func(ctx context.Context, id string, request share.SyncStates) error
+
+	self     metadata.BrokerID
+	set      *replica.Set
+	sub      func() replica.Subscription
+	wall     func() time.Time
+	cutoff   func(time.Duration) time.Time
+	record   func(kctlmsg.Event)
+	logger   *slog.Logger
+	failures *taskhealth.Tracker
+	conf     config.Groups
+	groups   *group.Config
+	settings *Settings
+	states   *store.Store
+	queues   ShareQueues
+	codec    batch.Codec
+	remote   func(context.Context, metadata.BrokerID, []LagQuery) []LagResult
+	sync     func(context.Context) error
+	start    time.Time // the origin of the monotonic time that groups are given
+
+	deleted     deletedTopics
+	saveDeleted func(context.Context, uuid.UUID, []*wire.PbRetainedOffset) error
+
+	shards   atomic.Pointer[[]*shard] // by partition; nil where another broker leads
+	wake     chan struct{}            // capacity 1: wakes the scheduler
+	sleeping atomic.Int64             // the scheduler's next wake-up, on the monotonic clock
+	loading  tasks.Semaphore          // a slot for each shard that may be loaded at a time
+	metrics  *metrics
+}
+
+// minInitialDelay is the initial rebalance delay when none is configured. It lets members that start together join one rebalance
+// instead of causing two.
+const minInitialDelay = 10 * time.Millisecond
+
+// maxLoading is how many partitions are read at a time.
+const maxLoading = 4
+
+// New makes a Coordinator that coordinates nothing before Run.
+func New(o Options) *Coordinator {
+	if o.Wall == nil {
+		o.Wall = time.Now
+	}
+	if o.Cutoff == nil {
+		o.Cutoff = func(retention time.Duration) time.Time { return o.Wall().Add(-retention) }
+	}
+	if o.Logger == nil {
+		o.Logger = slog.New(slog.DiscardHandler)
+	}
+	if o.SaveDeleted == nil {
+		o.SaveDeleted = func(context.Context, uuid.UUID, []*wire.PbRetainedOffset) error { return nil }
+	}
+	c := &Coordinator{
+		self: o.BrokerID, set: o.Set, remote: o.MeasureRemote, sub: o.Subscribe, wall: o.Wall, logger: o.Logger, conf: o.Config, codec: batch.Codec(o.Config.Codec),
+		groups: &group.Config{
+			MinSession: o.Config.MinSession, MaxSession: o.Config.MaxSession, InitialDelay: max(o.Config.InitialDelay, minInitialDelay),
+			MaxSize: o.Config.MaxSize, MaxMetadataLength: o.Config.MaxMetadataBytes,
+		},
+		states: o.ShareStates,
+		queues: o.ShareQueues, cutoff: o.Cutoff, record: o.RecordEvent, start: time.Now(), wake: make(chan struct{}, 1),
+		loading: make(tasks.Semaphore, maxLoading),
+	}
+	c.failures, c.sync, c.saveDeleted = o.Failures, o.SyncMetadata, o.SaveDeleted
+	c.deleted.wake, c.deleted.byID = make(chan struct{}, 1), map[uuid.UUID]deletedTopic{}
+	if o.Config.NewPartitionsFromStart {
+		c.groups.Image = o.Set.Image
+	}
+	c.settings = NewSettings(o.BrokerID, o.Static)
+	c.groups.Loaders = c.groupLoaders()
+	c.shards.Store(&[]*shard{})
+	c.metrics = newMetrics(c, o.Registry)
+	return c
+}
+
+// Run follows the metadata, loads and unloads shards, and runs the groups' timers, until ctx ends. Every call that waits
+// then is answered with ErrNotCoordinator.
+func (c *Coordinator) Run(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() { c.runTimers(ctx) })
+	wg.Go(func() { c.expireOffsetsLoop(ctx) })
+	wg.Go(func() { c.saveDeletedLoop(ctx) })
+	err := c.followMetadata(ctx, &wg)
+	cancel()
+	wg.Wait()
+	for _, s := range *c.shards.Swap(&[]*shard{}) {
+		s.close(ErrNotCoordinator)
+	}
+	return err
+}
+
+// now reads the wall clock and the monotonic clock.
+func (c *Coordinator) now() group.Now {
+	return group.Now{Mono: time.Since(c.start), Wall: c.wall().UnixMilli()}
+}
+
+// PartitionCount is how many partitions __consumer_offsets has; 0 while it does not exist.
+func (c *Coordinator) PartitionCount() int32 {
+	t, ok := c.set.Image().Topic(Topic)
+	if !ok {
+		return 0
+	}
+	return int32(len(t.Partitions))
+}
+
+// shardOf finds the shard of a group. Errors: ErrNotAvailable when there is no topic yet, ErrNotCoordinator.
+func (c *Coordinator) shardOf(id string) (*shard, error) {
+	n := c.PartitionCount()
+	if n == 0 {
+		return nil, ErrNotAvailable
+	}
+	return c.shardAt(int(group.PartitionFor(id, n)))
+}
+
+func (c *Coordinator) shardAt(i int) (*shard, error) {
+	shards := *c.shards.Load()
+	if i >= len(shards) || shards[i] == nil {
+		return nil, c.noShardError(i)
+	}
+	if shards[i].part.AwaitConfirmed() != nil {
+		return nil, ErrNotCoordinator
+	}
+	return shards[i], nil
+}
+
+// noShardError returns the error for a partition of __consumer_offsets that has no shard here. A
+// new leader lacks the shard only briefly.
+func (c *Coordinator) noShardError(partition int) error {
+	if p, err := c.set.Get(Topic, int32(partition)); err == nil && p.Confirmed() {
+		return ErrLoading
+	}
+	return ErrNotCoordinator
+}
+
+// ReplyFunc receives the answer to a call, or an error of this package or of package group. It is called once, from any
+// goroutine, without a lock held; it must not block.
+type ReplyFunc func(a group.Response, err error)
+
+// Call passes a request to a group. Done may be called before Call returns, or much later.
+func (c *Coordinator) Call(id string, r group.Request, done ReplyFunc) {
+	s, err := c.shardOf(id)
+	if commit, ok := r.(*group.Commit); ok && err == nil {
+		c.fillUnseenEpochs(commit.Offsets)
+		if !commit.Reset {
+			s.fillLogStarts(id, commit.Offsets)
+		}
+	}
+	if reset, ok := r.(*group.LiveReset); ok {
+		c.fillUnseenEpochs(reset.Offsets)
+	}
+	if err == nil {
+		err = s.call(id, r, nil, done)
+	}
+	if err != nil {
+		done(nil, err)
+	}
+}
+
+// CallAndWait is Call for a request that waits for one write at most, and so for
+// offsets.commit.timeout.ms.
+func (c *Coordinator) CallAndWait(id string, r group.Request) (resp group.Response, _ error) {
+	done := make(chan error, 1)
+	c.Call(id, r, func(a group.Response, err error) {
+		resp = a
+		done <- err
+	})
+	err := <-done
+	return resp, err
+}
+
+// View calls f with a group. f must not modify it or block. On an error, which is one of Call's, f is not called. A group
+// that does not exist has the state Dead.
+func (c *Coordinator) View(id string, f func(*group.Group)) error {
+	s, err := c.shardOf(id)
+	if err != nil {
+		return err
+	}
+	return s.viewGroup(id, f)
+}
+
+// EachGroup calls f with every group that this broker coordinates, in no order; groups that do not exist are left out. ErrLoading
+// says that some may be missing.
+func (c *Coordinator) EachGroup(f func(*group.Group)) error {
+	var err error
+	for _, s := range *c.shards.Load() {
+		if s != nil && (!s.leadershipConfirmed() || s.eachGroup(f) != nil) {
+			err = ErrLoading
+		}
+	}
+	return err
+}
+
+// EachGroupIn is EachGroup for one partition of __consumer_offsets. Without an error, which is one of Call's,
+// no group of the partition is missing.
+func (c *Coordinator) EachGroupIn(partition int32, f func(*group.Group)) error {
+	s, err := c.shardAt(int(partition))
+	if err != nil {
+		return err
+	}
+	if err := s.eachGroup(f); err != nil {
+		return err
+	}
+	return s.viewGroup("", func(*group.Group) {}) // eachGroup takes a closed shard for an empty one
+}
+
+// groupLoaders lists the group types that are served besides the classic one, with their loaders.
+func (c *Coordinator) groupLoaders() map[group.Type]group.Loader {
+	return map[group.Type]group.Loader{
+		group.Consumer: consumer.Cluster{Image: c.set.Image, Config: c.Config}.Load,
+		group.Share:    share.Loader(shareEnv{c}),
+		group.Streams:  c.loadStreams,
+	}
+}
+
+// Config returns the settings in force for a group, which need not exist. The result must not be changed.
+func (c *Coordinator) Config(id string) *config.GroupConfig {
+	return c.settings.ForGroup(c.set.Image(), id)
+}
+
+// loadStreams is the group.Loader of streams groups.
+func (c *Coordinator) loadStreams(id string, now group.Now, rs group.Records) group.Membership {
+	return streams.Load(streams.Env{
+		Config: func() *config.StreamsGroup { return &c.Config(id).Streams },
+		Partitions: func(topic string) int32 {
+			if t, ok := c.set.Image().Topic(topic); ok {
+				return int32(len(t.Partitions))
+			}
+			return 0
+		},
+	}, now, rs)
+}

@@ -1,0 +1,227 @@
+package coordinator
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/group"
+	"github.com/karstlog/karst/internal/group/lag"
+	"github.com/karstlog/karst/internal/group/share"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// SetTypicalCommitDelay replaces a group's habit, if this broker still coordinates it.
+func (c *Coordinator) SetTypicalCommitDelay(id string, h kctlmsg.TypicalCommitDelay) {
+	if s, err := c.shardOf(id); err == nil {
+		_ = s.viewGroup(id, func(g *group.Group) { g.SetTypicalCommitDelay(h) }) // else the next coordinator learns it
+	}
+}
+
+// LagQuery is an offset in a partition: where a group reads next.
+type LagQuery struct {
+	Topic       string
+	Partition   int32
+	Offset      int64 // -1: the log start
+	UnseenEpoch int32 // see Unseen
+
+	ShareGroup  string // see kctlmsg.LagQuery
+	ResetMs     int64
+	DismissedMs int64
+	NewGroup    string
+	AwaitingDLQ int64
+
+	PassedFrom, PassedTo int64
+}
+
+// LagResult is what a partition's leader says about a LagQuery. It travels as kctlmsg.LagResult, which
+// explains the fields.
+type LagResult struct {
+	Known     bool // false: the leader was unreachable, or the partition does not exist
+	End       int64
+	Timestamp int64
+	Start     *int64
+	Producer  *int64
+	Next      *int64
+	RewindTo  *int64
+	Deferred  *kctlmsg.DeferredRecords
+
+	OutOfRangeBelow int64
+	Skipped         int64
+	First           *int64
+}
+
+// PositionAt returns the position of a group at the offset that was measured. d must be Known.
+func (d LagResult) PositionAt(offset int64) lag.Position {
+	unknown := new(int64(lag.Unknown))
+	p := lag.At(*cmp.Or(d.RewindTo, &offset), *cmp.Or(d.Start, unknown), d.End)
+	p.Queue = lag.NewShareQueue(d.Deferred)
+	if d.Next != nil {
+		p.Next.Offset = *d.Next
+	}
+	if p.Searching() && (d.Producer != nil || d.Timestamp >= 0) {
+		p.Next.Found, p.Next.Timestamp, p.Next.Producer = true, d.Timestamp, *cmp.Or(d.Producer, unknown)
+	}
+	return p
+}
+
+// Lag is what a group has yet to read of one partition.
+type Lag struct {
+	LagQuery
+	LagResult
+	Committed time.Time // when the offset was committed
+
+	// This is set only for share groups, whose offset is the start offset.
+	Complete    int64 // records after the start offset that are already done
+	LeaderEpoch int32
+	Discarded   kctlmsg.DiscardedRecords
+}
+
+// Position is where the group stands. l must be Known.
+func (l Lag) Position() lag.Position {
+	p := l.PositionAt(l.Offset)
+	p.Done, p.Queue.Discarded = l.Complete, l.Discarded
+	return p
+}
+
+// Lag measures a group's lag in each partition with a committed offset, in order. It returns the same errors as View. It may
+// ask other brokers for partitions that they lead.
+func (c *Coordinator) Lag(ctx context.Context, id string) ([]Lag, error) {
+	var offsets []group.CommittedOffset
+	var shared []share.PartitionOffset
+	err := c.View(id, func(g *group.Group) { offsets, shared = g.Offsets(), SharePartitions(g) })
+	out := c.unmeasuredLags(offsets)
+	if len(shared) > 0 {
+		out, err = c.ShareLags(ctx, id, shared)
+	}
+	if err != nil {
+		return nil, err
+	}
+	c.MeasureLags(ctx, out)
+	return out, nil
+}
+
+func (c *Coordinator) unmeasuredLags(offsets []group.CommittedOffset) []Lag {
+	out, im := make([]Lag, 0, len(offsets)), c.set.Image()
+	for _, o := range offsets {
+		if t, _ := im.Topic(o.Topic); OffsetBelongsTo(t, &o.Offset) {
+			at := LagQuery{
+				Topic: o.Topic, Partition: o.Partition,
+				Offset: c.ResumeOffset(o.Partition, &o.Offset), UnseenEpoch: UnseenEpochOf(&o.Offset),
+			}
+			out = append(out, Lag{LagQuery: at, Committed: time.UnixMilli(o.CommitTime)})
+		}
+	}
+	return out
+}
+
+// MeasureLags fills in how far each offset is from the end of its partition. It reads the logs of
+// the partitions that this broker leads, and asks the leaders of the others.
+func (c *Coordinator) MeasureLags(ctx context.Context, lags []Lag) {
+	elsewhere := map[metadata.BrokerID][]int{}
+	im := c.set.Image()
+	for i := range lags {
+		l := &lags[i]
+		t, ok := im.Topic(l.Topic)
+		if !ok || l.Partition < 0 || int(l.Partition) >= len(t.Partitions) {
+			continue
+		}
+		if leader := t.Partitions[l.Partition].Leader; leader == c.self {
+			l.LagResult = c.MeasureLag(l.LagQuery)
+		} else if leader >= 0 && c.remote != nil {
+			elsewhere[leader] = append(elsewhere[leader], i)
+		}
+	}
+	var wg sync.WaitGroup
+	for leader, at := range elsewhere {
+		wg.Go(func() {
+			ask := make([]LagQuery, len(at))
+			for j, i := range at {
+				ask[j] = lags[i].LagQuery
+			}
+			for j, d := range c.remote(ctx, leader, ask) {
+				if j < len(at) {
+					lags[at[j]].LagResult = d
+				}
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// MeasureLag returns how far an offset is from the end of a partition that this broker leads. For any
+// other partition the result is unknown.
+func (c *Coordinator) MeasureLag(p LagQuery) LagResult {
+	part, err := c.set.Get(p.Topic, p.Partition)
+	if err != nil {
+		return LagResult{}
+	}
+	ends, err := part.ConfirmedEnds(-1)
+	if err != nil {
+		return LagResult{}
+	}
+	at := lag.At(replica.ResumeOffset(part, p.Offset, p.UnseenEpoch), ends.Start, ends.HighWatermark)
+	waits := c.skipRetries(p, &at)
+	searchLog(part, &at, ends.Stable)
+	d := LagResult{
+		Known: true, End: at.End, Start: &at.Start, Timestamp: at.Next.Timestamp, Next: &at.Next.Offset,
+		Deferred: waits, OutOfRangeBelow: replica.OutOfRangeBelow(part),
+		Skipped: replica.CountSkippedOffsets(part, p.PassedFrom, p.PassedTo),
+	}
+	if p.NewGroup != "" && c.queues != nil {
+		if first, found := c.queues.FirstOffset(part, p.NewGroup, p.UnseenEpoch); found {
+			d.First = &first
+		}
+	}
+	if at.Committed < p.Offset {
+		d.RewindTo = &at.Committed
+	}
+	if at.Next.Found {
+		d.Producer = &at.Next.Producer
+	}
+	return d
+}
+
+// searchLog gives a position the batches of a leader's log until it has its next record. The first
+// read is small, since one header is mostly enough. After an error, the search stays unfinished.
+func searchLog(part *replica.Partition, at *lag.Position, stable int64) {
+	const firstRead, laterReads = 512, 64 << 10
+	txns := abortedTxns{part: part, stable: stable}
+	for size, read := firstRead, 0; at.Searching() && read < lag.SearchBytes; size = laterReads {
+		later := size == laterReads
+		batches, err := replica.PeekBatches(part, at.Next.Offset, size, later)
+		if err != nil || !at.Scan(batches, txns.contain) && later {
+			return
+		}
+		read += len(batches)
+	}
+}
+
+// abortedTxns tells which batches a read_committed consumer would drop. It reads the transaction
+// index only when it meets a transaction, and then for many batches at once.
+type abortedTxns struct {
+	part           *replica.Partition
+	stable, listed int64 // the last stable offset, and the offset up to which list is complete
+	list           []files.AbortedTxn
+}
+
+func (a *abortedTxns) contain(b batch.Batch) bool {
+	const span = 4096
+	offset := b.BaseOffset()
+	if !b.Transactional() || b.Control() || offset >= a.stable {
+		return false
+	}
+	if offset >= a.listed {
+		a.listed = offset + span
+		a.list, _ = replica.PeekAbortedTxns(a.part, offset, a.listed) // without it, the records count as unread
+	}
+	return slices.ContainsFunc(a.list, func(t files.AbortedTxn) bool {
+		return t.ProducerID == b.ProducerID() && t.First <= offset && offset <= t.Last
+	})
+}

@@ -1,0 +1,56 @@
+package coordinator
+
+import (
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/group"
+)
+
+// An offset commit can be synced to disk while the records below that offset are not. After a power
+// failure, new records take the offsets of the lost ones, and the group would skip them. A client
+// that commits a leader epoch detects that by itself (KIP-320). For other clients the coordinator
+// records the epoch, if this broker has a replica in which to look it up, and later moves the
+// offset back to where the lost records began.
+
+// fillUnseenEpochs fills in UnseenEpoch where the client's leader epoch does not tell it. Some
+// clients send none, and some always send 0.
+func (c *Coordinator) fillUnseenEpochs(offsets []group.CommitOffset) {
+	im := c.set.Image()
+	for i := range offsets {
+		o := &offsets[i]
+		t, ok := im.TopicByID(o.TopicID)
+		if !ok || uint(o.Partition) >= uint(len(t.Partitions)) {
+			continue
+		}
+		p, sent := &t.Partitions[o.Partition], metadata.LeaderEpoch(o.LeaderEpoch)
+		if sent >= 0 && (sent >= p.LeaderEpoch || p.Ingest != nil) {
+			continue
+		}
+		seen, known := p.LeaderEpoch, sent >= 0 // without a replica, only this bound is known
+		if part, err := c.set.ByID(o.TopicID, o.Partition); err == nil {
+			if epoch, ok := replica.EpochBefore(part, o.Offset); ok || p.Leader == c.self {
+				seen, known = epoch, ok
+			}
+		}
+		if known && seen > sent {
+			o.UnseenEpoch = int32(seen) + 1
+		}
+	}
+}
+
+// UnseenEpochOf returns a leader epoch from which on a group has read no record, or 0 if that is unknown.
+func UnseenEpochOf(o *group.Offset) int32 { return max(o.UnseenEpoch, o.LeaderEpoch+1) }
+
+// ResumeOffset returns the offset at which a group goes on in a partition: the committed one, unless records
+// below it were lost. It may read from the disk, so do not call it from View.
+func (c *Coordinator) ResumeOffset(partition int32, o *group.Offset) int64 {
+	if o.UnseenEpoch == 0 {
+		return o.Offset
+	}
+	if part, err := c.set.ByID(o.TopicID, partition); err == nil {
+		if first, ok := replica.FirstOffsetAfterEpoch(part, metadata.LeaderEpoch(o.UnseenEpoch-1)); ok {
+			return min(o.Offset, first)
+		}
+	}
+	return o.Offset
+}

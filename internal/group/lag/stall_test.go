@@ -1,0 +1,32 @@
+package lag
+
+import (
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// Release 0.6.0 warns of a stopped group after two minutes, and knows no habits. Its warning must
+// not end during an upgrade, while the group is only given the time of a new one.
+func TestStoppedGroupWithoutKnownCommitDelayIsUndecidedUntilStalled(t *testing.T) {
+	const nowMs = 100 * 3_600_000
+	for _, c := range []struct {
+		gone, ran          time.Duration
+		undecided, stalled bool
+	}{
+		{time.Minute, time.Hour, false, false},
+		{5 * time.Minute, time.Hour, true, false},
+		{11 * time.Minute, time.Hour, false, true},
+		{5 * time.Minute, time.Minute, false, false}, // an experiment
+	} {
+		p := kctlmsg.GroupProgress{
+			AtMs:     nowMs,
+			Activity: kctlmsg.Activity{Joined: true, RanMs: c.ran.Milliseconds(), LastMs: nowMs - c.gone.Milliseconds()},
+			Topics:   []kctlmsg.TopicProgress{{Lag: 100, TimeLagMs: c.gone.Milliseconds(), ArrivalMs: nowMs}},
+		}
+		if undecided, stalled := StallUndecided(&p), Stalled(&p, &p.Topics[0]); undecided != c.undecided || stalled != c.stalled {
+			t.Errorf("gone for %s after %s: undecided %t, stalled %t", c.gone, c.ran, undecided, stalled)
+		}
+	}
+}

@@ -1,0 +1,93 @@
+package group
+
+import (
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/internal/util/uuid"
+)
+
+const dayMs = 24 * 3_600_000
+
+// after handles a request after a pause. The log is then compacted, and the group loaded again.
+func (g *compactedGroup) after(idle time.Duration, r Request) {
+	g.now.Wall += (idle - time.Minute).Milliseconds()
+	g.do(r)
+}
+
+// keepsAll reports whether none of the offsets would expire after a pause of a month.
+func (g *compactedGroup) keepsAll() bool {
+	policy := RetentionPolicy{CutoffMs: g.now.Wall + 23*dayMs, KeepLongLived: true, CutoffFor: func(time.Duration) time.Time {
+		return time.UnixMilli(g.now.Wall + 23*dayMs)
+	}}
+	for _, o := range g.Offsets() {
+		if margin, ok := g.ExpiryMarginMs(&o, policy); ok && margin <= 0 {
+			return false
+		}
+	}
+	return len(g.Offsets()) > 0 && g.Dormant(policy)
+}
+
+func TestOnlyLongLivedGroupsAreExemptFromOffsetExpiration(t *testing.T) {
+	const h = time.Hour
+	plain, reset, own := nonMemberCommit(CommitOffset{}), nonMemberCommit(CommitOffset{}), nonMemberCommit(CommitOffset{})
+	reset.Reset, own.Retention = true, h
+	mirrored := nonMemberCommit(CommitOffset{Mirrored: true})
+	for name, c := range map[string]struct {
+		commits []*Commit
+		idle    time.Duration
+		want    bool
+	}{
+		"one commit":               {[]*Commit{plain}, h, false},
+		"commits within a day":     {[]*Commit{plain, plain, plain}, 12 * h, false},
+		"commits over more":        {[]*Commit{plain, plain, plain}, 13 * h, true},
+		"a weekly job":             {[]*Commit{plain, plain}, 167 * h, true},
+		"a reset after some days":  {[]*Commit{plain, reset}, 100 * h, true},
+		"a retention of its own":   {[]*Commit{plain, plain, own}, 30 * h, false},
+		"a mirrored group":         {[]*Commit{mirrored}, h, true},
+		"a commit after a cutover": {[]*Commit{mirrored, plain}, h, true},
+		"a negative offset":        {[]*Commit{plain, nonMemberCommit(CommitOffset{Offset: -1})}, 30 * h, false},
+	} {
+		g := newCompactedGroup(t)
+		for _, r := range c.commits {
+			g.after(c.idle, r)
+		}
+		if got := g.keepsAll(); got != c.want {
+			t.Errorf("%s: the offsets are kept: %t", name, got)
+		}
+	}
+}
+
+func TestGroupStaysLongLivedWithoutItsLatestOffset(t *testing.T) {
+	g, other := newCompactedGroup(t), nonMemberCommit(CommitOffset{})
+	other.Offsets[0].Topic, other.Offsets[0].TopicID, other.Committer = "other", uuid.UUID{2}, 7
+	first := nonMemberCommit(CommitOffset{})
+	first.Committer = 7
+	g.do(first)
+	before, _ := g.Offset("t", 0)
+	g.after(30*time.Hour, other)
+	g.store(g.MarkLongLived(g.now, RetentionPolicy{KeepLongLived: true}))
+	if d := g.MarkLongLived(g.now, RetentionPolicy{KeepLongLived: true}); d.Write != 0 {
+		t.Errorf("the offsets are marked again: %+v", d.Records)
+	}
+	gone, _ := g.Offset("other", 0)
+	g.do(&DropOffsets{Offsets: []CommittedOffset{{TopicPartition{"other", 0}, gone}}, Deleted: true})
+	if o, _ := g.Offset("t", 0); !g.keepsAll() || o.CommitTime != before.CommitTime || g.Committer() != 7 {
+		t.Errorf("the remaining offset is %+v", o)
+	}
+}
+
+func TestMarkLongLivedDoesNotOverwriteACommit(t *testing.T) {
+	offsets := nonMemberCommit(CommitOffset{Offset: 9}).Offsets
+	for _, r := range []Request{nonMemberCommit(offsets[0]), &TxnCommit{Generation: -1, Offsets: offsets}} {
+		g := newCompactedGroup(t)
+		g.do(nonMemberCommit(CommitOffset{}))
+		g.now.Wall += 2 * dayMs
+		if d := g.Decide(g.now, 1, r); !d.Records[0].(*OffsetRecord).Offset.LongLived {
+			t.Errorf("%T is not marked", r)
+		}
+		if d := g.MarkLongLived(g.now, RetentionPolicy{KeepLongLived: true}); d.Write != 0 {
+			t.Errorf("%T is overwritten", r)
+		}
+	}
+}

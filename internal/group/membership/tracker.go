@@ -1,0 +1,402 @@
+// Package membership is what consumer, share and streams groups have in common: members and their sessions, epochs, the target
+// assignment, and the steps by which each member reaches it (KIP-848).
+//
+// The group epoch rises when the input of the assignor changes. The target epoch is the group epoch that the target was
+// computed for. A member's epoch is the newest target epoch for which it has nothing left to revoke.
+//
+// A heartbeat is Leave, or Admit, SaveMember, BumpEpoch if the input changed, UpdateTarget and Reconcile. The package is pure.
+package membership
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/internal/group"
+	"github.com/karstlog/karst/internal/group/codec"
+)
+
+// Member epochs with a special meaning in heartbeats.
+const (
+	JoinEpoch        = 0
+	LeaveEpoch       = -1
+	StaticLeaveEpoch = -2 // a static member leaves and keeps its assignment
+)
+
+const never = time.Duration(math.MaxInt64)
+
+// Member is a member of a group. D is what its type of group adds.
+type Member[K comparable, D any] struct {
+	ID, InstanceID               string
+	RackID, ClientID, ClientHost string
+	RebalanceTimeout             time.Duration
+	Data                         D
+
+	// The remaining fields are set only by the Tracker and by the decoders of a Schema.
+
+	Epoch, PreviousEpoch       int32
+	State                      MemberState
+	Target, Assigned, Revoking Set[K]
+	AssignedEpochs             Epochs[K] // for Assigned and Revoking
+
+	session, rebalance time.Duration // deadlines
+	requests           uint64        // the number of calls of RenewSession
+	assignmentSent     bool          // this coordinator has sent the member its assignment
+	dropped            uint64        // Step.DroppedResponses at its last answer
+	missedEpoch        bool          // its last heartbeat had PreviousEpoch
+}
+
+// Codec is the record type and the value format of one part of a member. Decode gets a reader that
+// is positioned after the version.
+type Codec[K comparable, D any] struct {
+	Type   int16
+	Encode func(*Member[K, D]) []byte
+	Decode func(*Member[K, D], *codec.Reader)
+}
+
+// Schema holds the record formats and rules that differ between consumer, share and streams groups.
+type Schema[K comparable, D any] struct {
+	Member, Target, Current Codec[K, D]
+	TargetEpochType         int16
+	// SaveGroup writes the record that holds the group epoch.
+	SaveGroup func(*group.Step)
+	// Session is the session timeout of a member.
+	Session func(*Member[K, D]) time.Duration
+
+	// The remaining fields are optional.
+
+	// Shared says that members may hold the same partition, and so take their target at once.
+	Shared bool
+	// Blocked reports whether a member must wait for a partition. By default it waits while there are Holders.
+	Blocked func(m *Member[K, D], k K, partition int32) bool
+	// Replaceable reports whether a static member may be replaced although it has not left.
+	Replaceable func(*Member[K, D]) bool
+	// Removed is called after a member is removed, before the group epoch rises.
+	Removed func(*group.Step, *Member[K, D])
+}
+
+// Tracker holds the members of one group. Embedded, it provides most of group.Membership.
+type Tracker[K comparable, D any] struct {
+	Epoch, TargetEpoch int32
+
+	schema       Schema[K, D]
+	members      group.SmallMap[string, *Member[K, D]]
+	instances    group.SmallMap[string, *Member[K, D]]
+	holders      map[Element[K]][]*Member[K, D]      // nil until there are two members
+	unreconciled group.SmallMap[*Member[K, D], bool] // members that have not reached the target
+	assigning    bool                                // a job computes the target
+	targetTime   int64                               // when the target was computed, in milliseconds since 1970; 0: never
+	emptySince   int64
+	changed      time.Duration // when the group epoch last rose
+	wake         time.Duration // no deadline is earlier
+	history      rebalanceTracker
+}
+
+// Load builds the roster of a group whose stored group epoch is epoch, or 0. A member with an unreadable record is left out,
+// and so has to rejoin.
+func Load[K comparable, D any](schema Schema[K, D], now group.Now, epoch int32, rs group.Records) *Tracker[K, D] {
+	r := &Tracker[K, D]{schema: schema, changed: never, wake: never}
+	v := codec.ReadValue(rs[group.Key{Type: schema.TargetEpochType}])
+	r.TargetEpoch = max(v.Int32(), 1)
+	v.Tags(func(tag uint64, data []byte) {
+		if tag == 0 {
+			r.targetTime = codec.ReadTag(data).Int64()
+		}
+	})
+	r.Epoch, r.emptySince = max(epoch, r.TargetEpoch), cmp.Or(r.targetTime, now.Wall)
+	for id := range rs.Of(schema.Member.Type) {
+		m, readable := &Member[K, D]{ID: id}, true
+		for _, c := range []Codec[K, D]{schema.Member, schema.Target, schema.Current} {
+			if value := rs[group.Key{Type: c.Type, Name: id}]; value != nil {
+				v := codec.ReadValue(value)
+				c.Decode(m, v)
+				readable = readable && v.Err == nil
+			}
+		}
+		if readable {
+			r.insert(now, m)
+		} else {
+			r.Epoch = max(r.Epoch, r.TargetEpoch+1)
+		}
+	}
+	if r.Len() == 0 {
+		r.targetTime = 0
+	}
+	return r
+}
+
+// AdoptClassicMembers fills a new roster with the members of a classic group at their generation.
+func (r *Tracker[K, D]) AdoptClassicMembers(s *group.Step, epoch int32, members []*Member[K, D]) {
+	r.Epoch, r.TargetEpoch = epoch, epoch
+	r.schema.SaveGroup(s)
+	for _, m := range members {
+		r.insert(s.Now, m)
+		r.putRecords(s, m, r.schema.Member, r.schema.Target, r.schema.Current)
+	}
+	r.saveTargetEpoch(s)
+}
+
+func (r *Tracker[K, D]) insert(now group.Now, m *Member[K, D]) {
+	if r.holders == nil && r.Len() == 1 {
+		r.holders = map[Element[K]][]*Member[K, D]{}
+		first := r.Members()[0]
+		r.setHeldPartitions(first, first.Assigned, first.Revoking)
+	}
+	r.members.Set(m.ID, m)
+	if m.InstanceID != "" {
+		r.instances.Set(m.InstanceID, m)
+	}
+	r.setHeldPartitions(m, m.Assigned, m.Revoking)
+	r.updateReconciled(m)
+	r.RenewSession(now, m)
+	r.SetRebalanceTimer(now, m, false)
+	r.SetRebalanceTimer(now, m, m.State == UnrevokedPartitions)
+}
+
+func (r *Tracker[K, D]) putRecords(s *group.Step, m *Member[K, D], parts ...Codec[K, D]) {
+	for _, c := range parts {
+		s.Put(c.Type, m.ID, c.Encode(m))
+	}
+}
+
+// Len is the number of members.
+func (r *Tracker[K, D]) Len() int { return r.members.Len() }
+
+// EmptySince is when the last member left, in milliseconds since 1970.
+func (r *Tracker[K, D]) EmptySince() int64 { return r.emptySince }
+
+// Members lists the members by id.
+func (r *Tracker[K, D]) Members() []*Member[K, D] {
+	all := make([]*Member[K, D], 0, r.Len())
+	for _, m := range r.members.All() {
+		all = append(all, m)
+	}
+	slices.SortFunc(all, func(a, b *Member[K, D]) int { return cmp.Compare(a.ID, b.ID) })
+	return all
+}
+
+// StaticMember returns the member with an instance id, or nil.
+func (r *Tracker[K, D]) StaticMember(instanceID string) *Member[K, D] {
+	return r.instances.Get(instanceID)
+}
+
+// Find returns the member that a request names. The instance id may be empty.
+func (r *Tracker[K, D]) Find(memberID, instanceID string) (*Member[K, D], error) {
+	m := r.members.Get(memberID)
+	if instanceID != "" {
+		m = r.instances.Get(instanceID)
+	}
+	switch {
+	case m == nil:
+		return nil, group.ErrUnknownMember
+	case m.ID != memberID:
+		return nil, group.ErrFencedInstance
+	}
+	return m, nil
+}
+
+// Caller is the sender of a heartbeat.
+type Caller struct {
+	MemberID, InstanceID string
+	Epoch                int32
+}
+
+// Admit finds the member of a heartbeat, or adds it at JoinEpoch, and renews its session. owned is nil if the heartbeat does
+// not say what the member owns. added is false for a static member that takes over the place and Data of its predecessor.
+// An error leaves the roster unchanged.
+func (r *Tracker[K, D]) Admit(s *group.Step, c Caller, owned Set[K], maxSize int) (m *Member[K, D], added bool, err error) {
+	if c.Epoch == JoinEpoch {
+		m, added, err = r.join(s, c, maxSize)
+	} else if m, err = r.Find(c.MemberID, c.InstanceID); err == nil && c.Epoch != m.Epoch {
+		// The answer that raised the epoch may have been lost.
+		lost := c.Epoch == m.PreviousEpoch && m.Epoch != StaticLeaveEpoch && (r.schema.Shared || owned != nil && len(owned.Minus(m.Assigned)) == 0)
+		if !lost {
+			err = fmt.Errorf("%w (got %d, expected %d)", group.ErrFencedEpoch, c.Epoch, m.Epoch)
+		}
+	}
+	if err != nil {
+		return nil, false, err
+	}
+	m.missedEpoch = c.Epoch != m.Epoch && c.Epoch != JoinEpoch
+	m.assignmentSent = m.assignmentSent && c.Epoch == m.Epoch && c.Epoch != JoinEpoch
+	r.RenewSession(s.Now, m)
+	return m, added, nil
+}
+
+func (r *Tracker[K, D]) join(s *group.Step, c Caller, maxSize int) (m *Member[K, D], added bool, err error) {
+	m, old := r.members.Get(c.MemberID), r.instances.Get(c.InstanceID)
+	switch {
+	case len(c.MemberID) > math.MaxInt16 || len(c.InstanceID) > math.MaxInt16:
+		return nil, false, group.ErrTooLong
+	case m != nil && c.InstanceID != "" && m != old:
+		return nil, false, group.ErrFencedInstance
+	case m != nil:
+		return m, false, nil
+	case old != nil:
+		if old.Epoch != StaticLeaveEpoch && (r.schema.Replaceable == nil || !r.schema.Replaceable(old)) {
+			return nil, false, fmt.Errorf("%w: %s", group.ErrUnreleasedInstance, c.InstanceID)
+		}
+		r.ReplaceMemberID(s, old, c.MemberID)
+		return old, false, nil
+	case r.members.Len() >= maxSize:
+		return nil, false, fmt.Errorf("%w: %d", group.ErrMaxSize, maxSize)
+	}
+	m = &Member[K, D]{ID: c.MemberID, InstanceID: c.InstanceID}
+	r.insert(s.Now, m)
+	r.history.begin(s.Now, group.CauseJoined, m.ID)
+	return m, true, nil
+}
+
+// ReplaceMemberID replaces a static member's id with that of its successor, which fences the old member id.
+func (r *Tracker[K, D]) ReplaceMemberID(s *group.Step, m *Member[K, D], id string) {
+	r.eraseMember(s, m)
+	m.ID, m.Epoch, m.PreviousEpoch = id, JoinEpoch, JoinEpoch
+	r.members.Set(id, m)
+	r.updateReconciled(m)
+	r.putRecords(s, m, r.schema.Member, r.schema.Target, r.schema.Current)
+}
+
+func (r *Tracker[K, D]) eraseMember(s *group.Step, m *Member[K, D]) {
+	r.members.Delete(m.ID)
+	for _, typ := range []int16{r.schema.Current.Type, r.schema.Target.Type, r.schema.Member.Type} {
+		s.Put(typ, m.ID, nil)
+	}
+}
+
+// SaveMember writes the member's metadata if it changed.
+func (r *Tracker[K, D]) SaveMember(s *group.Step, m *Member[K, D]) {
+	r.putRecords(s, m, r.schema.Member)
+}
+
+// BumpEpoch raises the group epoch, so that a new target assignment will be computed.
+func (r *Tracker[K, D]) BumpEpoch(s *group.Step) {
+	r.Epoch++
+	r.changed = s.Now.Mono
+	r.history.begin(s.Now, group.CauseTopicsChanged, "")
+	r.schema.SaveGroup(s)
+}
+
+// Leave handles a heartbeat with LeaveEpoch or StaticLeaveEpoch.
+func (r *Tracker[K, D]) Leave(s *group.Step, c Caller) error {
+	m, err := r.Find(c.MemberID, c.InstanceID)
+	if err != nil {
+		return err
+	}
+	if c.Epoch != StaticLeaveEpoch {
+		r.Remove(s, m)
+		return nil
+	}
+	r.RenewSession(s.Now, m)
+	m.Epoch = StaticLeaveEpoch
+	for _, u := range m.AssignedEpochs.Keys() {
+		m.AssignedEpochs.Set(u, JoinEpoch)
+	}
+	r.setMemberState(s, m, Stable, m.Assigned, nil)
+	return nil
+}
+
+// Remove takes members out of the group and frees their partitions.
+func (r *Tracker[K, D]) Remove(s *group.Step, members ...*Member[K, D]) {
+	if len(members) == 0 {
+		return
+	}
+	r.history.begin(s.Now, group.CauseLeft, members[0].ID)
+	for _, m := range members {
+		r.eraseMember(s, m)
+		r.setHeldPartitions(m, nil, nil)
+		r.instances.Delete(m.InstanceID)
+		r.unreconciled.Delete(m)
+		if r.schema.Removed != nil {
+			r.schema.Removed(s, m)
+		}
+	}
+	r.BumpEpoch(s)
+	if r.members.Len() == 0 {
+		r.TargetEpoch, r.targetTime, r.emptySince = r.Epoch, s.Now.Wall, s.Now.Wall
+		r.saveTargetEpoch(s)
+		r.targetTime = 0 // the next member need not wait for the assignment interval
+		r.maybeEndRebalance(s)
+	}
+}
+
+// RemoveAll removes all members for a reset of the offsets, and returns the group epoch before.
+func (r *Tracker[K, D]) RemoveAll(s *group.Step) int32 {
+	epoch := r.Epoch
+	r.history.begin(s.Now, group.CauseReset, "")
+	r.Remove(s, r.Members()...)
+	return epoch
+}
+
+// RenewSession renews a member's session.
+func (r *Tracker[K, D]) RenewSession(now group.Now, m *Member[K, D]) {
+	m.requests++
+	m.session = now.Mono + r.schema.Session(m)
+	r.wake = min(r.wake, m.session)
+}
+
+// SetRebalanceTimer starts or stops the member's rebalance timeout. A timeout that is already running is not
+// restarted.
+func (r *Tracker[K, D]) SetRebalanceTimer(now group.Now, m *Member[K, D], waiting bool) {
+	if !waiting {
+		m.rebalance = never
+		return
+	}
+	m.rebalance = min(m.rebalance, now.Mono+m.RebalanceTimeout)
+	r.wake = min(r.wake, m.rebalance)
+}
+
+// NextDeadline is when Tick may have something to do.
+func (r *Tracker[K, D]) NextDeadline() (time.Duration, bool) { return r.wake, r.wake != never }
+
+// maxExpired limits the members that one Tick removes, so that their tombstones fit into one batch.
+const maxExpired = 200
+
+// Tick removes the members whose session or rebalance timeout has passed.
+func (r *Tracker[K, D]) Tick(s *group.Step) {
+	if s.Now.Mono < r.wake {
+		return
+	}
+	var expired []*Member[K, D]
+	r.wake = never
+	for _, m := range r.Members() {
+		if due := min(m.session, m.rebalance); due <= s.Now.Mono && len(expired) < maxExpired {
+			expired = append(expired, m)
+			s.NoteSessionTimeout()
+			r.history.begin(s.Now, group.CauseSessionTimeout, m.ID)
+			if m.rebalance < m.session {
+				r.history.entry.Removed++
+				r.history.entry.Late = cmp.Or(r.history.entry.Late, m.ID)
+			}
+		} else {
+			r.wake = min(r.wake, due)
+		}
+	}
+	r.Remove(s, expired...)
+}
+
+// State is the group's state.
+func (r *Tracker[K, D]) State() group.State {
+	switch {
+	case r.members.Len() == 0:
+		return group.Empty
+	case r.schema.Shared:
+		return group.Stable
+	case r.Epoch > r.TargetEpoch:
+		return group.Assigning
+	case r.unreconciled.Len() > 0:
+		return group.Reconciling
+	}
+	return group.Stable
+}
+
+// HeartbeatInterval is the heartbeat interval for an answer. Members learn of changes only through heartbeats, so it is short while
+// the group reconciles. It stays short for one configured interval after a change, because members tend to start together.
+func (r *Tracker[K, D]) HeartbeatInterval(now group.Now, configured time.Duration) time.Duration {
+	if r.allReconciled() && (r.changed == never || now.Mono-r.changed >= configured) {
+		return configured
+	}
+	const shortest, perMember, longest = 100 * time.Millisecond, 2 * time.Millisecond, time.Second
+	return min(max(shortest, time.Duration(r.members.Len())*perMember), longest, configured)
+}

@@ -1,0 +1,196 @@
+package group
+
+import (
+	"time"
+
+	"github.com/karstlog/karst/internal/util/uuid"
+)
+
+// Request is one of the calls a group decides on: *Join, *Sync, *Heartbeat, *Leave, *Commit,
+// *DeleteOffsets, *Delete. The Group keeps the byte slices of Join and Sync; nobody may change them
+// afterwards.
+//
+// An empty instance id means a dynamic member.
+type Request interface{ isRequest() }
+
+// Join is a JoinGroup request (key 11).
+type Join struct {
+	MemberID             string // empty for a new member
+	InstanceID           string // KIP-345
+	ClientID             string
+	ClientHost           string
+	ProtocolType         string
+	Protocols            []Protocol // in the order of the member's preference
+	SessionTimeout       time.Duration
+	RebalanceTimeout     time.Duration // how long the member may take to rejoin; zero or less: as long as SessionTimeout (version 0)
+	MemberIDSuffix       string        // the random part of the id that a new member gets, a UUID as text
+	RequireKnownMemberID bool          // version 4 and up: a new dynamic member must call again with the id it gets (KIP-394)
+	SkipAssignment       bool          // version 9 and up: a returning static leader can be told to keep the assignment (KIP-814)
+	Reason               string        // KIP-800, for people
+}
+
+// Protocol is an assignor that a member supports, with its metadata for the leader.
+type Protocol struct {
+	Name     string
+	Metadata []byte
+}
+
+// Sync is SyncGroup (14). Assignments come from the leader only. Protocol type and name are checked when not empty
+// (version 5 and up).
+type Sync struct {
+	MemberID     string
+	InstanceID   string
+	Generation   int32
+	ProtocolType string
+	Protocol     string
+	Assignments  []Assignment
+}
+
+// Assignment is what the leader gives one member.
+type Assignment struct {
+	MemberID string
+	Data     []byte
+}
+
+// Heartbeat is a Heartbeat request (key 12).
+type Heartbeat struct {
+	MemberID   string
+	InstanceID string
+	Generation int32
+}
+
+// Leave is LeaveGroup (13): one member up to version 2, several from version 3 on.
+type Leave struct {
+	Members []LeavingMember
+}
+
+// LeavingMember identifies a leaving member: by member id, by instance id alone (an administrator removes a static member), or by
+// both.
+type LeavingMember struct {
+	MemberID   string
+	InstanceID string
+	Reason     string // KIP-800
+}
+
+// Commit is an OffsetCommit request (key 8). The caller has already refused and removed the topics
+// and partitions that do not exist.
+type Commit struct {
+	MemberID            string // empty with Generation -1: a consumer that assigns itself, or a tool
+	InstanceID          string
+	ClientID            string // empty in a transaction
+	Generation          int32
+	SupportsMemberEpoch bool // version 9 and up: Generation may be a member epoch
+	ResetIf             ResetCondition
+	Retention           time.Duration // versions 2 to 4; negative: the broker's
+	Offsets             []CommitOffset
+	Reset               bool   // it is known to come from a tool, and not from a consumer
+	Committer           uint32 // see Offset
+
+	origin Origin
+}
+
+// ResetCondition says when a commit is a reset, whose answer has the offsets that it replaces.
+type ResetCondition int8
+
+// The conditions of a reset.
+const (
+	NoReset ResetCondition = iota
+	ResetIfHadMembers
+	AlwaysReset
+)
+
+// CommitOffset is the offset to commit for one partition.
+type CommitOffset struct {
+	Topic       string
+	TopicID     uuid.UUID // zero: not known
+	Partition   int32
+	Offset      int64
+	LeaderEpoch int32 // -1: not known
+	UnseenEpoch int32 // see Offset
+	Mirrored    bool  // see Offset
+	CommitTime  int64 // 0: now; a mirror sets it when it corrects an offset
+	Metadata    string
+	// The coordinator sets these if the commit may pass deleted records; see kctlmsg.LagResult.
+	LogStart, OutOfRangeBelow, Skipped int64
+}
+
+// TopicPartition names a partition.
+type TopicPartition struct {
+	Topic     string
+	Partition int32
+}
+
+// DeleteOffsets is OffsetDelete (47). It also removes the offsets of deleted topics.
+type DeleteOffsets struct {
+	Partitions []TopicPartition
+}
+
+// Delete is a DeleteGroups request (key 42) for this group.
+type Delete struct{}
+
+func (*Join) isRequest()          {}
+func (*Sync) isRequest()          {}
+func (*Heartbeat) isRequest()     {}
+func (*Leave) isRequest()         {}
+func (*Commit) isRequest()        {}
+func (*DeleteOffsets) isRequest() {}
+func (*Delete) isRequest()        {}
+
+// Response is the response to a request that is not refused as a whole: *JoinResponse, *SyncResponse,
+// *HeartbeatResponse, *LeaveResponse, *CommitResponse, *DeleteOffsetsResponse, *DeleteResponse, or a type
+// that a Membership defines. Answers share byte slices with the group, so they must not be changed.
+type Response any
+
+// JoinResponse answers Join. Members is empty for all but the leader.
+type JoinResponse struct {
+	MemberID       string
+	Generation     int32
+	ProtocolType   string
+	Protocol       string
+	Leader         string
+	SkipAssignment bool // the leader must keep the current assignments
+	Members        []JoinMember
+}
+
+// JoinMember is a member as the leader sees it.
+type JoinMember struct {
+	MemberID   string
+	InstanceID string
+	Metadata   []byte // of the protocol that was chosen
+}
+
+// SyncResponse answers Sync.
+type SyncResponse struct {
+	ProtocolType string
+	Protocol     string
+	Assignment   []byte
+}
+
+// HeartbeatResponse answers Heartbeat.
+type HeartbeatResponse struct{}
+
+// LeaveResponse answers Leave, in the order of the request.
+type LeaveResponse struct {
+	Results []LeaveResult
+}
+
+// LeaveResult is the result for one LeavingMember.
+type LeaveResult struct {
+	MemberID   string
+	InstanceID string
+	Err        error
+}
+
+// CommitResponse answers Commit: an error, or nil, for each of its offsets.
+type CommitResponse struct {
+	Errs     []error
+	Replaced []int64 // only for a reset; -1: the partition had no offset
+}
+
+// DeleteOffsetsResponse answers DeleteOffsets: an error, or nil, for each of its partitions.
+type DeleteOffsetsResponse struct {
+	Errs []error
+}
+
+// DeleteResponse answers Delete.
+type DeleteResponse struct{}

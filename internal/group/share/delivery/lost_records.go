@@ -1,0 +1,107 @@
+package delivery
+
+import (
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/group/share"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// Once the log has deleted offsets, nobody can tell which of them held records. So a queue moves past
+// markers and aborted records as soon as they are next, without waiting for a fetch. A loss then begins
+// with a real record, and its count is too high only by what lay behind that record.
+//
+// A group without members has no queue in memory. Its coordinator measures its lag every minute, and
+// that loads the queue if there is something to count or to skip, or a dead letter to write.
+
+// maxRefreshBatches and maxSkippedBytes bound what one call of settle reads.
+const maxRefreshBatches = 1000
+
+// refresh brings a loaded queue up to date with the time and the log.
+func (q *queue) refresh() {
+	ends, err := q.part.Ends(q.epoch)
+	if err != nil {
+		return
+	}
+	from, committed := ends.HighWatermark, false
+	q.update(func(p *share.Partition) {
+		p.Observe(q.s.clocks(), ends.HighWatermark)
+		p.DismissLosses(q.dismissedMs.Load())
+		p.Trim(ends.Start)
+		from, committed = p.FirstUndelivered(), p.Config.ReadCommitted
+	})
+	if q.deliverable.Load() == from+1 {
+		return
+	}
+	to, found := skipUndeliverable(q.part, ends, from, committed, maxRefreshBatches)
+	if found {
+		q.deliverable.Store(to + 1)
+	}
+	if to > from {
+		q.update(func(p *share.Partition) { p.Skip(from, to-1) })
+	}
+}
+
+// skipUndeliverable returns the offset after the batches, up to a number, that follow an offset and
+// have nothing for a consumer. found says that a record comes next. It reads only the local log.
+func skipUndeliverable(part *replica.Partition, ends replica.Ends, at int64, committed bool, batches int,
+) (next int64, found bool) {
+	end := ends.HighWatermark
+	if committed {
+		end = ends.Stable
+	}
+	for read := 0; at < end && batches > 0 && read < maxSkippedBytes; batches-- {
+		header, err := replica.PeekBatches(part, at, batch.HeaderSize, false)
+		if err != nil || len(header) < batch.HeaderSize || batch.IsLegacy(header) {
+			break
+		}
+		b := batch.Batch(header)
+		var aborted []files.AbortedTxn
+		if committed && b.Transactional() && !b.Control() {
+			if aborted, err = replica.PeekAbortedTxns(part, at, b.NextOffset()); err != nil {
+				break
+			}
+		}
+		if !isUndeliverable(b, aborted) {
+			return at, true
+		}
+		whole, _ := replica.PeekBatches(part, at, 1, true) // after an error, Next fails too
+		if b, _, err = batch.Next(whole); err != nil || b.Check() != nil || !isUndeliverable(b, aborted) {
+			break // a damaged header must not archive records
+		}
+		at, read = b.NextOffset(), read+len(b)
+	}
+	return at, false
+}
+
+// loadIfOutdated begins to load a queue if settle would change its stored state, and reports whether
+// this broker counts its losses. It leaves a copy alone, whose mirror would take that for a read.
+func (s *Service) loadIfOutdated(key share.Key, part *replica.Partition, stored kctlmsg.LagQuery) (counts bool) {
+	t, ok := s.o.Set.Image().TopicByID(key.Topic)
+	ends, err := part.Ends(-1)
+	if !ok || err != nil || int(key.Partition) >= len(t.Partitions) || t.Partitions[key.Partition].Ingest != nil {
+		return false
+	}
+	next, layers := max(stored.Offset, ends.Start), s.o.Set.Layers(s.o.Set.Image(), t.Name)
+	// Where retention deletes nothing, no marker can come to look like a lost record.
+	if !layers.TopicValueEquals("cleanup.policy", "compact") {
+		next, _ = skipUndeliverable(part, ends, next, s.o.Settings(key.Group).ReadCommitted, 1)
+	}
+	if next == stored.Offset && stored.DismissedMs == 0 && stored.AwaitingDLQ == 0 {
+		return true
+	}
+	if q, err := s.queue(key); err == nil {
+		q.noteDismissal(stored.DismissedMs)
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.startWorkerLocked()
+	}
+	return true
+}
+
+func (q *queue) noteDismissal(throughMs int64) {
+	if throughMs != 0 {
+		q.dismissedMs.Store(throughMs)
+	}
+}

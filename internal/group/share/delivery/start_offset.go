@@ -1,0 +1,45 @@
+package delivery
+
+import (
+	"context"
+	"time"
+
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/config"
+)
+
+// FirstOffset returns where a share group would begin now, in a partition that this broker leads. It
+// leaves a search in the archive to the first fetch, because the caller must not wait.
+func (s *Service) FirstOffset(part *replica.Partition, group string, unseen int32) (offset int64, found bool) {
+	conf := s.o.Settings(group)
+	ends, err := part.Ends(-1)
+	if err != nil || conf.OffsetReset == "by_duration" && ends.Start < ends.LocalStart {
+		return 0, false
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	offset, err = firstOffset(ctx, part, ends, conf, s.o.Wall(), unseen)
+	return offset, err == nil
+}
+
+// firstOffset applies share.auto.offset.reset for a group that began at a time, and before the leader
+// epoch unseen (0: not known).
+func firstOffset(ctx context.Context, part *replica.Partition, ends replica.Ends, conf *config.ShareGroup,
+	began time.Time, unseen int32,
+) (int64, error) {
+	end := ends.HighWatermark
+	if conf.ReadCommitted {
+		end = max(ends.Start, ends.Stable)
+	}
+	end = replica.ResumeOffset(part, end, unseen)
+	switch conf.OffsetReset {
+	case "earliest":
+		return ends.Start, nil
+	case "by_duration":
+		at, found, err := part.OffsetForTime(ctx, max(0, began.Add(-conf.ResetDuration).UnixMilli()), end, nil)
+		if found || err != nil {
+			return at.Offset, err
+		}
+	}
+	return end, nil
+}

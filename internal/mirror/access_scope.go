@@ -1,0 +1,278 @@
+package mirror
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/security/acl"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/internal/util/lazyregexp"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// Whoever mirrors one topic of a partner's cluster does not expect that cluster to decide who reads
+// the other topics here. So a mirror with a filter for topics or groups copies a rule as it is only
+// if the rule reaches nothing but what the mirror copies. A wider ACL is narrowed to one literal
+// ACL for each mirrored topic or group that it covers. A mirror of everything copies all rules. So
+// does a mirror that has the setting acls.include, for the names that it selects: the user has
+// asked for those.
+
+// AccessScope is what this cluster knows, besides its own rules, when it plans a mirror's ACLs and
+// quotas. A client that only compares two clusters needs to set only the first three fields.
+type AccessScope struct {
+	Topics      []string // the mirror's topics
+	LocalTopics []string // the other topics of this cluster
+	Groups      []string // the source's groups that have offsets in the mirror's topics
+	SuperUsers  []string // the principals in super.users
+
+	Past metadata.MirrorHistory // what deleted mirrors of the same source had copied
+	// Adopted says that the mirror has adopted topics. The other two fields say that it has not yet
+	// compared its ACLs, or its quotas, with the source's since then.
+	Adopted, AdoptACLs, AdoptQuotas bool
+}
+
+// AccessScopeOf returns the scope of an existing mirror, except for Groups and SuperUsers.
+func AccessScopeOf(im *metadata.Image, m *metadata.Mirror) AccessScope {
+	var topics []string
+	var s AccessScope
+	for mt := range m.Topics() {
+		if t, exists := im.Topic(mt.Name); !exists || t.ID == mt.ID {
+			topics = append(topics, mt.Name)
+		}
+		if isActiveAdoption(mt) {
+			s.Adopted = true
+			s.AdoptACLs = s.AdoptACLs || !mt.Adopted.ACLsCompared
+			s.AdoptQuotas = s.AdoptQuotas || !mt.Adopted.QuotasCompared
+		}
+	}
+	return s.with(im, m.SourceID, topics)
+}
+
+func isActiveAdoption(mt *metadata.MirrorTopic) bool {
+	return mt.Adopted.Millis != 0 && !mt.State.Ended()
+}
+
+// PlannedAccessScope is AccessScopeOf for a mirror that does not exist yet. It will adopt those of its topics
+// that exist here.
+func PlannedAccessScope(im *metadata.Image, sourceID string, topics []string) AccessScope {
+	adopts := slices.ContainsFunc(topics, func(name string) bool {
+		_, exists := im.Topic(name)
+		return exists
+	})
+	return AccessScope{Adopted: adopts, AdoptACLs: adopts, AdoptQuotas: adopts}.with(im, sourceID, topics)
+}
+
+func (s AccessScope) with(im *metadata.Image, sourceID string, topics []string) AccessScope {
+	s.Topics, s.Past = sortedNames(topics), metadata.MirrorsOf(im).History(sourceID)
+	for t := range im.Topics() {
+		if _, mirrored := slices.BinarySearch(s.Topics, t.Name); !mirrored {
+			s.LocalTopics = append(s.LocalTopics, t.Name)
+		}
+	}
+	return s
+}
+
+func sortedNames(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
+
+// NarrowsAccess reports whether a mirror with these settings copies only the ACLs that reach
+// nothing but its topics and groups.
+func NarrowsAccess(values map[string]string) bool {
+	return hasFilter(values) && len(SplitPatterns(values[ACLsInclude])) == 0
+}
+
+func hasFilter(values map[string]string) bool {
+	return filtersTopics(values) || !includesAll(values[GroupsInclude]) || len(SplitPatterns(values[GroupsExclude])) > 0
+}
+
+func filtersTopics(values map[string]string) bool {
+	return !includesAll(values[TopicsInclude]) || slices.ContainsFunc(SplitPatterns(values[TopicsExclude]),
+		func(p string) bool { return p != filterDefaults[TopicsExclude] && p != BrokerTopics })
+}
+
+func includesAll(list string) bool {
+	patterns := SplitPatterns(list)
+	return len(patterns) == 0 || slices.Contains(patterns, ".*")
+}
+
+// ruleFilter says which rules a mirror may copy.
+type ruleFilter struct {
+	settings  Settings
+	narrows   bool
+	allQuotas bool
+	// namedGroups says that the mirror may copy the ACLs of every group that its filter selects.
+	// Otherwise that filter only has its default, and a group counts if it reads a mirrored topic.
+	namedGroups bool
+
+	topics, localTopics, groups  []string // sorted
+	topicPrefixes, groupPrefixes prefixFilter
+}
+
+func newRuleFilter(m *metadata.Mirror, scope AccessScope) ruleFilter {
+	values := m.Settings
+	settings, _ := ParseSettings(values) // the settings were validated before they were stored
+	r := ruleFilter{
+		settings: settings, narrows: NarrowsAccess(values),
+		namedGroups:   !includesAll(values[GroupsInclude]) || !filtersTopics(values),
+		topics:        sortedNames(scope.Topics),
+		localTopics:   sortedNames(scope.LocalTopics),
+		topicPrefixes: newPrefixFilter(values, TopicsInclude, TopicsExclude),
+		groupPrefixes: newPrefixFilter(values, GroupsInclude, GroupsExclude),
+	}
+	// Kafka treats quotas as settings of the cluster resource, so that is the name to ask for.
+	r.allQuotas = !hasFilter(values) || !r.narrows && settings.ACLs.Match(acl.ClusterName)
+	// A group keeps its copied ACLs while the source does not list it, or its offsets have expired.
+	groups := slices.Clone(scope.Groups)
+	for _, b := range FilterACLs(m.Managed) {
+		if b.Type == acl.Group && !isWide(b) {
+			groups = append(groups, b.Name)
+		}
+	}
+	r.groups = slices.DeleteFunc(sortedNames(groups), func(name string) bool { return !settings.Groups.Match(name) })
+	return r
+}
+
+// isWide reports whether an ACL can cover more than one name.
+func isWide(b acl.Binding) bool { return b.Pattern != acl.Literal || b.Name == acl.Wildcard }
+
+// inScope reports whether the mirror may copy an ACL as it is.
+func (r ruleFilter) inScope(b acl.Binding) bool {
+	return r.settings.ACLs.Match(b.Name) && (!r.narrows || r.selects(b) && !r.coversLocalTopic(b))
+}
+
+// selects reports whether an ACL covers only topics or groups that the mirror copies, or would copy
+// if the source had them.
+func (r ruleFilter) selects(b acl.Binding) bool {
+	switch {
+	case b.Type == acl.Topic && !isWide(b):
+		return r.settings.Selects(b.Name) || len(covered(b, r.topics)) > 0
+	case b.Type == acl.Group && !isWide(b):
+		return r.namedGroups && r.settings.Groups.Match(b.Name) || len(covered(b, r.groups)) > 0
+	case b.Pattern != acl.Prefixed:
+		return false
+	case b.Type == acl.Topic:
+		return r.topicPrefixes.selectsAll(b.Name)
+	}
+	return b.Type == acl.Group && r.namedGroups && r.groupPrefixes.selectsAll(b.Name)
+}
+
+func (r ruleFilter) coversLocalTopic(b acl.Binding) bool {
+	return b.Type == acl.Topic && len(covered(b, r.localTopics)) > 0
+}
+
+// narrowed returns an ACL's effect on the mirror's topics or groups, as literal ACLs.
+func (r ruleFilter) narrowed(b acl.Binding) (literal []acl.Binding) {
+	var names []string
+	switch b.Type {
+	case acl.Topic:
+		names = covered(b, r.topics)
+	case acl.Group:
+		names = covered(b, r.groups)
+	}
+	for _, name := range names {
+		if name != acl.Wildcard && r.settings.ACLs.Match(name) { // a group can have the wildcard's name
+			b.Pattern, b.Name = acl.Literal, name
+			literal = append(literal, b)
+		}
+	}
+	return literal
+}
+
+// covered returns those of the sorted names that an ACL's pattern includes.
+func covered(b acl.Binding, names []string) []string {
+	if b.Pattern == acl.Literal && b.Name == acl.Wildcard {
+		return names
+	}
+	from, _ := slices.BinarySearch(names, b.Name)
+	to := from
+	for to < len(names) && b.Covers(names[to]) {
+		to++
+	}
+	return names[from:to]
+}
+
+// prefixFilter tells whether a filter selects every name with a prefix. It understands only
+// patterns such as `shop\..*`, and says no if it cannot be sure.
+type prefixFilter struct {
+	included []string // every name with one of these prefixes is included
+	excluded []string // every excluded name has one of these prefixes
+}
+
+func newPrefixFilter(values map[string]string, include, exclude string) (f prefixFilter) {
+	patterns := func(name string) []string { return SplitPatterns(cmp.Or(values[name], filterDefaults[name])) }
+	for _, p := range patterns(include) {
+		if prefix := literalPrefix(p); p == regexp.QuoteMeta(prefix)+".*" {
+			f.included = append(f.included, prefix)
+		}
+	}
+	for _, p := range patterns(exclude) {
+		f.excluded = append(f.excluded, literalPrefix(p))
+	}
+	return f
+}
+
+// literalPrefix returns a text with which every match of a pattern begins.
+func literalPrefix(p string) string {
+	compiled, err := lazyregexp.CompileBounded(p)
+	if err != nil {
+		return ""
+	}
+	prefix, _ := compiled.LiteralPrefix()
+	return prefix
+}
+
+func (f prefixFilter) selectsAll(prefix string) bool {
+	begins := func(start string) bool { return strings.HasPrefix(prefix, start) }
+	mayMatch := func(start string) bool { return begins(start) || strings.HasPrefix(start, prefix) }
+	return slices.ContainsFunc(f.included, begins) && !slices.ContainsFunc(f.excluded, mayMatch)
+}
+
+// WideACLs returns the ACLs that a mirror has made although they reach more than its topics and
+// groups. An earlier release has copied them, or the filters or the local topics have changed
+// since. Allow rules come first, so that deleting the ACLs in this order opens nothing.
+func WideACLs(im *metadata.Image, m *metadata.Mirror) (acls []kctlmsg.MirrorACL) {
+	if len(m.Managed) == 0 || !NarrowsAccess(m.Settings) {
+		return nil
+	}
+	r := newRuleFilter(m, AccessScopeOf(im, m))
+	wide := slices.DeleteFunc(FilterACLs(m.Managed), func(b acl.Binding) bool {
+		// After the copy has ended, the applications create their new topics here.
+		movedHere := m.State.Ended() && b.Pattern == acl.Prefixed
+		return !im.Security().ACLs.Has(b) || r.selects(b) && (movedHere || !r.coversLocalTopic(b))
+	})
+	slices.SortStableFunc(wide, func(a, b acl.Binding) int { return cmp.Compare(b.Permission, a.Permission) })
+	for _, b := range wide {
+		acls = append(acls, kctlmsg.MirrorACL{
+			Permission: b.Permission.String(), Principal: b.Principal, Host: b.Host, Operation: b.Operation.String(),
+			Type: b.Type.String(), Name: b.Name, Prefixed: b.Pattern == acl.Prefixed, Text: b.String(),
+		})
+	}
+	return acls
+}
+
+// remainingAccess returns the notes with which the deletion of a mirror says which rules stay.
+func (t Target) remainingAccess() (notes []kctlmsg.MirrorNote) {
+	acls, quotas := 0, 0
+	for _, r := range t.Mirror.Managed {
+		switch {
+		case !hasRule(t.Image.Security(), r):
+		case isACL(r):
+			acls++
+		default:
+			quotas++
+		}
+	}
+	if acls+quotas > 0 {
+		notes = append(notes, kctlmsg.MirrorNote{Text: fmt.Sprintf(
+			"%s and %s copied from the source remain in effect; list them with `kctl acl list` and `kctl quota list`",
+			humanize.Count(acls, "ACL"), humanize.Count(quotas, "quota"))})
+	}
+	for _, b := range WideACLs(t.Image, t.Mirror) {
+		text := fmt.Sprintf("ACL %.200q remains in effect, and covers more than the mirror's topics and groups", b.Text)
+		notes = append(notes, kctlmsg.MirrorNote{Text: text})
+	}
+	return notes
+}

@@ -1,0 +1,342 @@
+package mirror
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// This file decides the requests that change a mirror: pause, resume, alter, cut-over, cancel,
+// failover, recover and delete. Each is decided on one image and yields one command, which changes
+// the mirror and its partitions together or not at all. The command applies only if the mirror has
+// not changed since that image, so any broker can serve a request. A dry run is the same decision
+// without the command. A request may be repeated, as after a lost answer: a topic that is already
+// in the requested state is left alone.
+
+// Target is a mirror together with those of its topics that a request is about.
+type Target struct {
+	Image       *metadata.Image
+	Mirror      *metadata.Mirror
+	Topics      []*metadata.MirrorTopic
+	WholeMirror bool // the request named no topics, so it is about the whole mirror
+	// Defaults are the settings of this cluster's brokers. If they are nil, the end of a copy keeps
+	// all inherited values.
+	Defaults *config.Layers
+
+	settings Settings // the mirror's filters; only ResolveTarget sets them
+}
+
+// Action is the result of deciding a request: the change to propose, and the answer for the user.
+type Action struct {
+	Change   metadata.AlterMirror
+	Response kctlmsg.ChangeMirrorResponse
+	// ToReplace lists the local topics that a recovery must delete, because the source has another
+	// topic of that name now. Deleting a topic cannot be part of Change.
+	ToReplace []*metadata.Topic
+	// Truncations are what a recovery needs before it can make its change.
+	Truncations []Truncation
+}
+
+// ResolveTarget finds a mirror and those of its topics that the patterns match. A pattern that matches
+// nothing is an error, because a topic with a misspelt name would otherwise be left out unnoticed.
+func ResolveTarget(im *metadata.Image, name string, patterns []string) (Target, error) {
+	m, ok := metadata.MirrorsOf(im).Get(name)
+	if !ok {
+		return Target{}, &NotFoundError{Name: name}
+	}
+	all := slices.Collect(m.Topics())
+	t := Target{Image: im, Mirror: m, Topics: all, WholeMirror: len(patterns) == 0}
+	t.settings, _ = ParseSettings(m.Settings) // the settings were validated before they were stored
+	for _, list := range patterns {
+		if len(SplitPatterns(list)) == 0 {
+			return Target{}, badRequest("the list of topics is empty")
+		}
+		for _, p := range SplitPatterns(list) {
+			one, err := NewFilter(p)
+			if err != nil {
+				return Target{}, badRequest("%v", err)
+			}
+			if !slices.ContainsFunc(all, func(mt *metadata.MirrorTopic) bool { return one.Match(mt.Name) }) {
+				return Target{}, badRequest("mirror %s has no topic that matches %q", name, p)
+			}
+		}
+	}
+	named, err := NewFilter(patterns...)
+	if err != nil {
+		return Target{}, badRequest("%v", err)
+	}
+	t.Topics = t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return named.Match(mt.Name) })
+	return t, nil
+}
+
+func (t Target) topicsWhere(keep func(*metadata.MirrorTopic) bool) []*metadata.MirrorTopic {
+	return slices.DeleteFunc(slices.Clone(t.Topics), func(mt *metadata.MirrorTopic) bool { return !keep(mt) })
+}
+
+func (t Target) topicsInState(states ...metadata.MirrorState) []*metadata.MirrorTopic {
+	return t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return slices.Contains(states, mt.State) })
+}
+
+func (t Target) topicsNotEnded() []*metadata.MirrorTopic {
+	return t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return !mt.State.Ended() })
+}
+
+func (t Target) isDeletedLocally(mt *metadata.MirrorTopic) bool {
+	_, exists := t.Image.TopicByID(mt.ID)
+	return !exists
+}
+
+// TopicNames lists the names of topics.
+func TopicNames(topics []*metadata.MirrorTopic) []string {
+	names := make([]string, len(topics))
+	for i, t := range topics {
+		names[i] = t.Name
+	}
+	return names
+}
+
+// setState puts topics into a state, and clears what an earlier cut-over or failover has stored
+// about them. Only the note that a topic is frozen stays, until the controller has lifted the
+// freeze.
+func (t Target) setState(topics []*metadata.MirrorTopic, state metadata.MirrorState) Action {
+	c := EditTopics(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) { resetTopicState(mt, state) })
+	return Action{Change: c, Response: kctlmsg.ChangeMirrorResponse{Topics: TopicNames(topics)}}
+}
+
+func resetTopicState(mt *metadata.MirrorTopic, state metadata.MirrorState) {
+	mt.State, mt.DeadlineMillis, mt.Freeze, mt.ApplyDeletions = state, 0, false, false
+	mt.EndedMillis, mt.Ends, mt.FailbackMarks, mt.Deletions = 0, nil, nil, metadata.DeleteAll
+}
+
+func (a *Action) note(topic, format string, args ...any) {
+	a.Response.Notes = append(a.Response.Notes, kctlmsg.MirrorNote{Topic: topic, Text: fmt.Sprintf(format, args...)})
+}
+
+func (t Target) rejectDuringCutover() error {
+	if stopping := t.topicsInState(metadata.MirrorStopping); len(stopping) > 0 {
+		return rejected("a cutover of topic %s is in progress; wait for it to finish, or cancel it", stopping[0].Name)
+	}
+	return nil
+}
+
+// Pause stops the copying. The topics stay read-only.
+func (t Target) Pause() (Action, error) {
+	if err := t.rejectDuringCutover(); err != nil {
+		return Action{}, err
+	}
+	if len(t.topicsNotEnded()) == 0 && (!t.WholeMirror || t.Mirror.State.Ended()) {
+		return Action{}, rejected("mirroring has ended, so there is nothing to pause")
+	}
+	a := t.setState(t.topicsInState(metadata.MirrorMirroring), metadata.MirrorPaused)
+	if t.WholeMirror {
+		a.Change = withState(a.Change, t.Mirror, metadata.MirrorPaused)
+	}
+	return a, nil
+}
+
+// Resume continues the copying after Pause. If a topic's copy has ended and the topic was then
+// deleted here, as after a rehearsal, Resume copies it again. A topic whose copy has ended and that
+// still exists is left alone, because clients may be using it.
+func (t Target) Resume() (Action, error) {
+	a := t.setState(t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
+		return (mt.State == metadata.MirrorPaused || mt.State.Ended() && t.isDeletedLocally(mt)) &&
+			t.settings.Selects(mt.Name)
+	}), metadata.MirrorMirroring)
+	open := t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return mt.State.Ended() && !t.isDeletedLocally(mt) })
+	if len(open) == len(t.Topics) && (!t.WholeMirror || t.Mirror.State.Ended()) {
+		return Action{}, rejected("mirroring has ended; to mirror a topic again, delete it from this cluster and " +
+			"resume the mirror")
+	}
+	for _, mt := range open {
+		a.note(mt.Name, "topic %s remains stopped; to mirror it again, first delete it from this cluster", mt.Name)
+	}
+	if t.Mirror.State != metadata.MirrorStopping {
+		a.Change = withState(a.Change, t.Mirror, metadata.MirrorMirroring)
+	}
+	return a, nil
+}
+
+// Alter stores the mirror's new settings, in which the caller has already encrypted the secrets. A
+// topic that the new filters no longer select is paused, and one that they select again is resumed.
+func (t Target) Alter(values map[string]string) (Action, error) {
+	after, err := ParseSettings(values)
+	if err != nil {
+		return Action{}, badRequest("%v", err)
+	}
+	if err := t.rejectDuringCutover(); err != nil {
+		return Action{}, err
+	}
+	changed := t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
+		return !mt.State.Ended() && t.settings.Selects(mt.Name) != after.Selects(mt.Name)
+	})
+	a := Action{Response: kctlmsg.ChangeMirrorResponse{Topics: TopicNames(changed)}}
+	a.Change = EditTopics(t.Image, t.Mirror, changed, func(mt *metadata.MirrorTopic) {
+		mt.State = t.Mirror.State
+		if !after.Selects(mt.Name) {
+			mt.State = metadata.MirrorPaused
+			a.note(mt.Name, "topic %s no longer matches the mirror's filters, so it is paused; delete it or fail it over",
+				mt.Name)
+		}
+	})
+	t.noteIneffectiveFilters(&a, values)
+	head := t.Mirror.MirrorHeader
+	head.Settings, a.Change.Header = values, &head
+	return a, nil
+}
+
+// noteIneffectiveFilters says where new filters have no effect, because the copy has ended.
+func (t Target) noteIneffectiveFilters(a *Action, values map[string]string) {
+	changes := func(name string) bool { return values[name] != t.Mirror.Settings[name] }
+	switch ended := len(t.Topics) - len(t.topicsNotEnded()); {
+	case t.Mirror.State.Ended() && slices.ContainsFunc(slices.Collect(maps.Keys(filterDefaults)), changes):
+		a.note("", "mirroring has ended, so the new filters have no effect")
+	case ended > 0 && (changes(GroupsInclude) || changes(GroupsExclude)):
+		a.note("", "the new group filters have no effect on %s whose mirroring has ended",
+			humanize.Count(ended, "topic"))
+	}
+}
+
+// StartCutover starts a cut-over: it stores the deadline, whether to freeze the source, and which
+// deletions to apply. The controller then waits for the source to stop growing, and ends the copy.
+func (t Target) StartCutover(deadline time.Time, freeze bool, deletions metadata.CutoverDeletions) (Action, error) {
+	topics := t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
+		return mt.State.IsFetching() || mt.State == metadata.MirrorPaused && !t.isDeletedLocally(mt)
+	})
+	for _, mt := range topics {
+		if mt.State == metadata.MirrorPaused && !t.settings.Selects(mt.Name) {
+			return Action{}, rejected("topic %s no longer matches the mirror's filters; delete it from this cluster, "+
+				"or fail it over", mt.Name)
+		} else if mt.State == metadata.MirrorPaused {
+			return Action{}, rejected("topic %s is paused; run `kctl mirror resume %s` first",
+				mt.Name, humanize.ShellQuote(t.Mirror.Name))
+		}
+		for _, p := range mt.Partitions {
+			if p.Cause != 0 && !t.isDeletedLocally(mt) {
+				return Action{}, rejected("partition %s-%d has failed: %s; see `kctl mirror recover %s`",
+					mt.Name, p.Partition, p.Reason, humanize.ShellQuote(t.Mirror.Name))
+			}
+		}
+	}
+	if len(t.Topics) == 0 {
+		return Action{}, rejected("mirror %s has no topics", t.Mirror.Name)
+	}
+	a := Action{Response: kctlmsg.ChangeMirrorResponse{
+		Topics: TopicNames(slices.Concat(topics, t.topicsInState(metadata.MirrorStopped))),
+	}}
+	slices.Sort(a.Response.Topics)
+	for _, mt := range t.topicsInState(metadata.MirrorStopped) {
+		if mt.Ends == nil && !t.isDeletedLocally(mt) {
+			a.note(mt.Name, "topic %s was already failed over, so the cutover does not copy its records or group offsets",
+				mt.Name)
+		}
+	}
+	a.Change = EditTopics(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) {
+		mt.State, mt.DeadlineMillis = metadata.MirrorStopping, deadline.UnixMilli()
+		mt.Freeze, mt.Deletions, mt.ApplyDeletions = mt.Freeze || freeze, deletions, false
+	})
+	t.noteGuards(&a, topics)
+	if deletions == metadata.DeleteNothing {
+		t.noteKeptSettings(&a, topics)
+	}
+	if t.WholeMirror && len(topics) > 0 {
+		a.Change = withState(a.Change, t.Mirror, metadata.MirrorStopping)
+	} else if t.WholeMirror {
+		a.Change = withState(a.Change, t.Mirror, metadata.MirrorStopped)
+	}
+	return a, nil
+}
+
+// CancelCutover gives up a cut-over that is still waiting. Its topics are mirrored as before.
+func (t Target) CancelCutover() Action {
+	a := t.setState(t.topicsInState(metadata.MirrorStopping), metadata.MirrorMirroring)
+	if t.Mirror.State == metadata.MirrorStopping && len(a.Response.Topics) > 0 {
+		a.Change = withState(a.Change, t.Mirror, metadata.MirrorMirroring)
+	}
+	return a
+}
+
+// Failover ends the copy at once, without the source. Deletions that are waiting for the delete
+// delay are dropped, because a mistaken deletion may be the reason for the failover.
+func (t Target) Failover(now time.Time, progress ProgressMap) Action {
+	a := Action{Change: t.endMirroring(t.topicsNotEnded(), now, nil)}
+	for i, mt := range a.Change.Put {
+		a.Change.Put[i].Partitions = t.failoverEnds(mt.Name, progress)
+	}
+	a.Change = t.withEndOfSettings(a.Change, false)
+	t.noteKeptSettings(&a, t.topicsNotEnded())
+	a.Response.Topics = TopicNames(t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
+		return mt.State <= metadata.MirrorStopped
+	}))
+	if t.WholeMirror || t.Mirror.State == metadata.MirrorStopping && !t.hasOtherCutover() {
+		a.Change = withState(a.Change, t.Mirror, metadata.MirrorStopped)
+	}
+	return a
+}
+
+// hasOtherCutover reports whether a cut-over is under way for topics outside the target.
+func (t Target) hasOtherCutover() bool {
+	all := Target{Topics: slices.Collect(t.Mirror.Topics())}
+	return len(all.topicsInState(metadata.MirrorStopping)) > len(t.topicsInState(metadata.MirrorStopping))
+}
+
+// endMirroring returns the change that ends the copy of topics. ends has the source's end offsets at a
+// cut-over, and is nil for a failover.
+func (t Target) endMirroring(topics []*metadata.MirrorTopic, now time.Time, ends map[string][]SourceEnd,
+) metadata.AlterMirror {
+	var steps []metadata.IngestChange
+	c := EditTopics(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) {
+		resetTopicState(mt, metadata.MirrorStopped)
+		mt.EndedMillis, mt.Partitions, mt.Pending = now.UnixMilli(), nil, nil
+		step := metadata.IngestChange{TopicID: mt.ID, Partition: metadata.AllPartitions, Step: metadata.EndIngest}
+		for _, end := range ends[mt.Name] {
+			mt.Ends = append(mt.Ends, end.HighWatermark)
+			step.SourceEpoch = max(step.SourceEpoch, metadata.LeaderEpoch(end.Epoch))
+		}
+		if t.ownsLocalTopic(mt) {
+			steps = append(steps, step)
+		}
+	})
+	return withIngestChanges(c, steps)
+}
+
+func (t Target) ownsLocalTopic(mt *metadata.MirrorTopic) bool {
+	topic, exists := t.Image.TopicByID(mt.ID)
+	return exists && ownedBy(topic, t.Mirror.Name)
+}
+
+// Delete removes a mirror whose copies have all ended. The topics, ACLs and quotas that it has
+// created stay. lifted are the topics that the source shows as no longer frozen.
+func (t Target) Delete(lifted ...string) (Action, error) {
+	if !t.WholeMirror {
+		return Action{}, badRequest("a mirror can only be deleted as a whole, not per topic")
+	}
+	kept := t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return !t.isDeletedLocally(mt) })
+	a := Action{Change: t.Mirror.Alter(), Response: kctlmsg.ChangeMirrorResponse{Topics: TopicNames(kept)}}
+	var reopen []metadata.IngestChange
+	for _, mt := range t.Topics {
+		switch {
+		case !mt.State.Ended() && t.ownsLocalTopic(mt):
+			return Action{}, rejected("topic %s is still being mirrored; first end mirroring with `kctl mirror "+
+				"cutover %s` or `kctl mirror failover %[2]s`", mt.Name, humanize.ShellQuote(t.Mirror.Name))
+		case mt.State > metadata.MirrorStopped && t.ownsLocalTopic(mt):
+			reopen = append(reopen,
+				metadata.IngestChange{TopicID: mt.ID, Partition: metadata.AllPartitions, Step: metadata.EndIngest})
+			a.note(mt.Name, "topic %s accepts writes again", mt.Name)
+		}
+		if frozen := mt.Frozen && !slices.Contains(lifted, mt.Name); frozen && mt.UnfreezeTo == "" {
+			a.note(mt.Name, "topic %s remains frozen on the source until you delete its %s setting", mt.Name, MaxMessageBytes)
+		} else if frozen {
+			a.note(mt.Name, "topic %s remains frozen on the source until you set %s=%s", mt.Name, MaxMessageBytes, mt.UnfreezeTo)
+		}
+	}
+	a.Response.Notes = append(a.Response.Notes, t.remainingAccess()...)
+	a.Change.Delete, a.Change.History = true, t.pastAfterDeletion()
+	a.Change = withIngestChanges(a.Change, reopen)
+	return a, nil
+}

@@ -1,0 +1,102 @@
+package mirror
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// A mirror copies no settings of brokers, since each cluster has its own operator. Most differences
+// are harmless, and a list of them all would hide the few that are not. So the preview names only
+// those with which this cluster keeps less than the source, or refuses what the source takes.
+
+// weakerTopics has the names of the copies that promise clients less than their sources, or have
+// only the nearest value, by a text about the setting. One default can cause that for thousands, so
+// they share a note.
+type weakerTopics map[string][]string
+
+func (w weakerTopics) add(s *SourceTopic, names Filter, local config.Layers) {
+	for name, there := range s.Settings {
+		here, known := local.TopicValue(name)
+		if !known || here.Value == there.Value || !names.Match(name) {
+			continue
+		}
+		if o, _ := config.Lookup(config.ScopeTopic, name); here.Value == nearestValue(o, there.Value) {
+			text := fmt.Sprintf("%s=%s in this cluster, the closest valid value to the source's %s",
+				name, here.Value, there.Value)
+			w[text] = append(w[text], s.Name)
+		} else if harm := here.Option.WeakeningEffect(here.Value, there.Value); harm != "" {
+			text := weakerText(name, here.Value, there.Value, harm)
+			w[text] = append(w[text], s.Name)
+		}
+	}
+}
+
+func (w weakerTopics) notes() (notes []kctlmsg.MirrorNote) {
+	for _, text := range slices.Sorted(maps.Keys(w)) {
+		first, have := w[text][0], " has "
+		if more := len(w[text]) - 1; more > 0 {
+			have = fmt.Sprintf(" and %d more have ", more)
+		}
+		notes = append(notes,
+			kctlmsg.MirrorNote{Kind: kctlmsg.NoteWarning, Topic: first, Text: "topic " + first + have + text})
+	}
+	return notes
+}
+
+func weakerText(name, here, there, harm string) string {
+	return fmt.Sprintf("%s=%s in this cluster (%s on the source), so %s", name, here, there, harm)
+}
+
+// RiskyBrokerSettings returns a warning for each setting of this cluster's brokers that can lose
+// something which the source's value keeps.
+func RiskyBrokerSettings(source map[string]SourceSetting, local config.Layers) (notes []kctlmsg.MirrorNote) {
+	warn := func(name, here, there, harm string) {
+		text := "the brokers have " + weakerText(name, here, there, harm)
+		notes = append(notes, kctlmsg.MirrorNote{Kind: kctlmsg.NoteWarning, Text: text})
+	}
+	for _, o := range config.Options(config.ScopeBroker) {
+		here, _ := local.BrokerValue(o.Name)
+		if o.Name == "offsets.retention.minutes" && !local.SetOnAllBrokers(o.Name) {
+			continue // copied offsets are kept while they are within the log
+		}
+		if harm := o.WeakeningEffect(here.Value, source[o.Name].Value); harm != "" {
+			warn(o.Name, here.Value, source[o.Name].Value, harm)
+		}
+	}
+	for _, s := range []struct{ name, ofTopic, there string }{
+		{"log.cleanup.policy", cleanupPolicy, source["log.cleanup.policy"].Value},
+		{"log.retention.bytes", retentionBytes, source["log.retention.bytes"].Value},
+		{"log.retention.ms", retentionMs, defaultRetention(source)},
+	} {
+		here, _ := local.TopicValue(s.ofTopic) // the setting exists
+		less := retentionLimit(here.Value) < retentionLimit(s.there)
+		if s.ofTopic == cleanupPolicy {
+			less = !slices.Equal(policies(here.Value), policies(s.there))
+		}
+		if less && s.there != "" {
+			warn(s.name, here.Value, s.there, "new topics may retain fewer records than on the source")
+		}
+	}
+	return notes
+}
+
+// defaultRetention returns the retention.ms that the source's brokers give a topic, or "" if they
+// do not report it.
+func defaultRetention(source map[string]SourceSetting) string {
+	inMillis := func(name string, unit time.Duration) string {
+		n, err := strconv.ParseInt(source[name].Value, 10, 32)
+		if err != nil {
+			return ""
+		}
+		return strconv.FormatInt(max(-1, n*unit.Milliseconds()), 10)
+	}
+	return cmp.Or(source["log.retention.ms"].Value, inMillis("log.retention.minutes", time.Minute),
+		inMillis("log.retention.hours", time.Hour))
+}

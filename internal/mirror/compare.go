@@ -1,0 +1,177 @@
+package mirror
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// `kctl mirror verify` reads the source's settings, ACLs and quotas, and a broker compares them
+// with this cluster's. Demanding equality would report all that a mirror leaves out on purpose, and
+// kctl cannot see what the mirror remembers. So the comparison plans a poll and does not apply it:
+// what the poll would change is a difference, and what else is unequal is a note. Once a copy has
+// ended, clients may change anything here, so nothing is a difference any more.
+
+// Compare returns the findings about the parts of the source that q has. It ignores p.Source.
+// superUsers is AccessScope.SuperUsers.
+func (p Poll) Compare(q kctlmsg.CompareRequest, superUsers []string) (found []kctlmsg.MirrorFinding) {
+	for _, t := range q.Topics {
+		for _, f := range p.compareSettings(t) {
+			f.Topic = t.Name
+			found = append(found, f)
+		}
+	}
+	for _, g := range q.Groups {
+		found = append(found, p.compareGroupSettings(g)...)
+	}
+	if q.ACLsKnown || q.QuotasKnown {
+		found = append(found, p.compareAccess(q, superUsers)...)
+	}
+	return found
+}
+
+func (p Poll) compareSettings(t kctlmsg.SourceSettings) (found []kctlmsg.MirrorFinding) {
+	mt, known := p.Mirror.Topic(t.Name)
+	topic, exists := p.View.Image.Topic(t.Name)
+	if !known || !exists || topic.ID != mt.ID {
+		return []kctlmsg.MirrorFinding{kctlmsg.FindingIncomplete.Finding("not compared: the topic is not mirrored")}
+	}
+	source := withTimestampLimits(t.Settings)
+	plan, local := p.planSettings(source, mt, nil), p.topicLayers(t.Name)
+	for _, reason := range plan.skipped {
+		found = append(found, kctlmsg.FindingIntended.Finding("topic %s: %s", t.Name, reason))
+	}
+	for _, name := range slices.Sorted(maps.Keys(source)) {
+		s := source[name]
+		have, known := local.TopicValue(name)
+		if !known || isFreeze(name, s.Value) || local.TopicValueEquals(name, s.Value) {
+			continue
+		}
+		_, isPending := findSetting(plan.pending, name)
+		isDue := !plan.after.TopicValueEquals(name, have.Value)
+		carry, harm := config.CarryPolicyOf(config.ScopeTopic, name), have.Option.WeakeningEffect(have.Value, s.Value)
+		unequal := fmt.Sprintf("%s is %s on the source and %s in this cluster", name, s.Value, cmp.Or(have.Value, "not set"))
+		switch {
+		case mt.State.Ended() && (isDue || isPending):
+			found = append(found, kctlmsg.FindingChanged.Finding("%s", unequal))
+		case isDue:
+			found = append(found, kctlmsg.FindingDiffers.Finding("%s", unequal))
+		case isPending:
+			found = append(found, kctlmsg.FindingIntended.Finding(
+				"%s; the mirror applies the change after karst.mirror.delete.delay.ms", unequal))
+		case harm != "":
+			found = append(found, kctlmsg.FindingIntended.Finding("%s, so %s", unequal, harm))
+		case s.Explicit || carry.WithDefault() || carry.Mirrored() && have.Source == config.SourceTopic:
+			found = append(found, kctlmsg.FindingIntended.Finding("%s, and the mirror does not change it", unequal))
+		}
+	}
+	return found
+}
+
+func (p Poll) compareGroupSettings(g kctlmsg.SourceGroupSettings) (found []kctlmsg.MirrorFinding) {
+	change, skipped := GroupSettings{Group: g.Name, Values: Present(g.Values), UsedHere: g.UsedHere}.Change(p.View)
+	kind := p.unappliedKind()
+	if !g.Follows {
+		kind = kctlmsg.FindingIntended
+	}
+	local := p.View.Image.Configs(metadata.Resource{Type: metadata.ResourceGroup, Name: g.Name})
+	for _, name := range slices.Sorted(slices.Values(slices.AppendSeq(change.Delete, maps.Keys(change.Set)))) {
+		if value, set := change.Set[name]; !set || value != local[name] {
+			found = append(found, kind.Finding("%s of group %.200q is %s on the source and %s in this cluster",
+				name, g.Name, cmp.Or(g.Values[name], "not set"), cmp.Or(local[name], "not set")))
+		}
+	}
+	for _, reason := range skipped {
+		found = append(found, kctlmsg.FindingIntended.Finding("group %.200q %s", g.Name, reason))
+	}
+	return found
+}
+
+// unappliedKind returns the kind of finding about a change that the whole mirror has not made.
+func (p Poll) unappliedKind() kctlmsg.FindingKind {
+	if p.Mirror.State.Ended() {
+		return kctlmsg.FindingChanged
+	}
+	return kctlmsg.FindingDiffers
+}
+
+func (p Poll) compareAccess(q kctlmsg.CompareRequest, superUsers []string) (found []kctlmsg.MirrorFinding) {
+	var source SourceAccess
+	var atSource, managed ruleSet
+	for _, r := range DecodeOrigins(kctlmsg.Origins{Rules: q.Rules}).Rules {
+		atSource.add(r.SecurityRecord)
+	}
+	if q.ACLsKnown {
+		source.ACLs = Present(slices.DeleteFunc(slices.Clone(atSource.list), isQuota))
+	}
+	if q.QuotasKnown {
+		source.Quotas = Present(slices.DeleteFunc(slices.Clone(atSource.list), isACL))
+	}
+	if q.Origins != nil {
+		source.Origins = DecodeOrigins(*q.Origins)
+	}
+	scope, here := AccessScopeOf(p.View.Image, p.Mirror), p.View.Image.Security()
+	scope.Groups, scope.SuperUsers = q.Readers, superUsers
+	plan := PlanAccess(source, scope, p.Mirror, here)
+	for _, r := range plan.Change.Put {
+		managed.add(r)
+		found = append(found, p.unappliedKind().Finding("%s exists on the source, but not in this cluster", ruleWithValue(r)))
+	}
+	for _, r := range plan.Change.Delete {
+		managed.add(r)
+		found = append(found, p.unappliedKind().Finding("%s still exists in this cluster, but not on the source",
+			ruleWithValue(r)))
+	}
+	for _, r := range plan.Managed {
+		if atSource.has[r] && !managed.has[r] && !hasRule(here, r) { // it was revoked after its topic's cut-over
+			found = append(found, kctlmsg.FindingChanged.Finding("%s exists on the source, but not in this cluster",
+				ruleWithValue(r)))
+		}
+		managed.add(r)
+	}
+	for _, text := range plan.Skipped {
+		found = append(found, kctlmsg.FindingIntended.Finding("%s", text))
+	}
+	for _, r := range localRules(here, q) {
+		if !scope.Adopted && !atSource.has[r] && !managed.has[r] { // after an adoption, the plan names these
+			found = append(found, kctlmsg.FindingIntended.Finding("%s exists only in this cluster", ruleWithValue(r)))
+		}
+	}
+	return found
+}
+
+// EncodeRule returns an ACL or a quota as kctlmsg.CompareRequest carries it.
+func EncodeRule(r metadata.SecurityRecord) kctlmsg.OriginRule {
+	return OriginRule{SecurityRecord: r}.Encode()
+}
+
+// localRules returns this cluster's rules of the kinds that q compares.
+func localRules(here *metadata.Security, q kctlmsg.CompareRequest) (rules []metadata.SecurityRecord) {
+	if q.ACLsKnown {
+		for b := range here.ACLs.All() {
+			rules = append(rules, metadata.ACL(b))
+		}
+	}
+	if q.QuotasKnown {
+		for r := range here.Quotas.All() {
+			rules = append(rules, r)
+		}
+	}
+	return rules
+}
+
+func ruleWithValue(r metadata.SecurityRecord) string {
+	if q, ok := r.(metadata.Quota); ok {
+		return fmt.Sprintf("the %s with the value %.15g", describeRule(r), q.Value)
+	}
+	return "the " + describeRule(r)
+}
+
+// IsGapFiller reports whether a mirror has put the batch in place of offsets that it could not copy.
+func IsGapFiller(b batch.Batch) bool { return b.IsFiller() }

@@ -1,0 +1,133 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/mirror"
+	"github.com/karstlog/karst/internal/mirror/sourcecluster"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// This file gathers the facts for mirror.FindMissing. A broker does that for `kctl mirror verify` too,
+// because what stays behind depends on the mirror's login, and not on that of kctl.
+
+// SchemaUses tells which schemas some successive records of a topic name.
+type SchemaUses func(topic string, records []batch.Record) []mirror.SchemaUse
+
+// FindMissing lists what the clients of a mirror's topics will miss here. patterns select the topics,
+// and none select all. It serves one call at a time, so that a silent source ties up one worker.
+func (s *Service) FindMissing(ctx context.Context, name string, patterns []string) ([]kctlmsg.MissingItem, error) {
+	t, err := mirror.ResolveTarget(s.o.Quorum.Image(), name, patterns)
+	if err != nil {
+		return nil, err
+	}
+	if !s.observing.TryLock() {
+		return nil, kctlmsg.ErrBusy
+	}
+	defer s.observing.Unlock()
+	return mirror.FindMissing(s.observeMirror(ctx, t.Mirror, patterns)), nil
+}
+
+func (s *Service) observeMirror(ctx context.Context, m *metadata.Mirror, patterns []string) mirror.Observed {
+	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
+	defer cancel()
+	source, found, err := s.describeSource(ctx, m, false)
+	if err != nil {
+		return mirror.Observed{Err: err}
+	}
+	defer source.client.Close()
+	return s.observe(ctx, source, m, found, patterns)
+}
+
+func (s *Service) observe(ctx context.Context, source *source, m *metadata.Mirror, found sourceListing,
+	patterns []string,
+) mirror.Observed {
+	named, _ := mirror.NewFilter(patterns...) // the request is refused for an invalid one
+	topics := slices.DeleteFunc(slices.Clone(found.topics), func(t mirror.SourceTopic) bool {
+		return !named.Match(t.Name)
+	})
+	o := mirror.Observed{
+		View: s.o.Cluster.View(), Mirror: m, Topics: topicNames(topics), WholeMirror: len(patterns) == 0, Others: found.others,
+	}
+	var sampling sync.WaitGroup
+	var frozen map[string]bool
+	sampling.Go(func() { frozen = source.frozenTopics(ctx, topicNames(topics)) })
+	if s.o.Schemas != nil && !mirror.MirrorsSchemas(o.View, found.topics) {
+		sampling.Go(func() { o.Schemas, o.SchemasErr = s.sampleSchemas(ctx, source, topics) })
+	}
+	s.o.MetaSync.Observe(ctx, source.client, found.broker, &o)
+	if o.WholeMirror && !m.State.Ended() {
+		o.Hidden, o.HiddenErr = source.hiddenTopics(ctx, m, found)
+		if errors.Is(o.HiddenErr, errACLsDenied) { // unread ACLs have their own entry
+			o.HiddenErr = nil
+		}
+	}
+	sampling.Wait()
+	o.Frozen = frozen
+	return o
+}
+
+// sampleSchemas reads the newest and the oldest records of each topic's longest partition. The
+// error says why a topic is not in the result.
+func (s *Service) sampleSchemas(ctx context.Context, source *source, topics []mirror.SourceTopic,
+) (map[string][]mirror.SchemaUse, error) {
+	usesOf, err := s.o.Schemas(ctx)
+	if err != nil {
+		return nil, err
+	}
+	starts := source.offsets(ctx, topics, earliest, readUncommitted)
+	ends := source.offsets(ctx, topics, latest, readUncommitted)
+	uses := map[string][]mirror.SchemaUse{}
+	newest, oldest := map[mirror.TopicPartition]int64{}, map[mirror.TopicPartition]int64{}
+	for _, t := range topics {
+		longest := mirror.TopicPartition{Topic: t.Name}
+		length := func(at mirror.TopicPartition) int64 { return ends[at] - starts[at] }
+		for at := longest; int(at.Partition) < len(t.Epochs); at.Partition++ {
+			if length(at) > length(longest) {
+				longest = at
+			}
+		}
+		switch _, known := sumOverPartitions(ends, t); {
+		case length(longest) > sourcecluster.SampleRecords:
+			newest[longest], oldest[longest] = ends[longest]-sourcecluster.SampleRecords, starts[longest]
+		case length(longest) > 0:
+			newest[longest] = starts[longest]
+		case known:
+			uses[t.Name] = nil
+		}
+	}
+	add := func(topic string, records []batch.Record) {
+		uses[topic] = append(uses[topic], usesOf(topic, records)...)
+	}
+	err = cmp.Or(sourcecluster.Sample(ctx, source.client, newest, add), sourcecluster.Sample(ctx, source.client, oldest, add))
+	if len(uses) == len(topics) {
+		return uses, nil
+	}
+	return uses, cmp.Or(err, errors.New("the source returned no records"))
+}
+
+// checkRedeliveries keeps a cut-over from running finished jobs again without the user's consent. The
+// workers may still run, so only the controller's last look counts. It waits for jobs under
+// metadata.DeleteUnlessEmpty, which is how the lack of consent is stored. If metadata.DeleteNothing
+// must be stored instead, the jobs that are seen now fail the request.
+func (s *Service) checkRedeliveries(q kctlmsg.ChangeMirrorRequest, o mirror.Observed, stored metadata.CutoverDeletions,
+) (metadata.CutoverDeletions, error) {
+	switch {
+	case q.RepeatJobs || q.Deletions == kctlmsg.DeleteAll || !o.MayHaveShareGroups():
+		return stored, nil
+	case stored != metadata.DeleteNothing:
+		return metadata.DeleteUnlessEmpty, nil
+	}
+	for _, m := range mirror.FindMissing(o) {
+		if m.Kind == kctlmsg.MissingJobs && m.BlocksCutover && !q.DryRun {
+			return stored, rejected("%s", m)
+		}
+	}
+	return stored, nil
+}

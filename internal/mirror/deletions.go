@@ -1,0 +1,81 @@
+package mirror
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// A cut-over leaves the copy as the source is now, so it applies the deletions that were waiting
+// for the delete delay. Those may be the very mistake that the delay is there for, and this cluster
+// then has the last copy of the records. So the deletions that the topic's retention would not have
+// made are listed, the user can keep the records, and a partition is emptied only with the user's
+// consent.
+
+// IsRepartitionTopic reports whether Kafka Streams uses the topic to repartition records. It trims
+// such a topic all the time, as soon as it has processed them.
+func IsRepartitionTopic(name string) bool { return strings.HasSuffix(name, "-repartition") }
+
+// Deletions lists what a cut-over of the target would delete beyond the topics' retention. polled
+// has the entries that a poll of the source would change now; their pending settings are newer.
+func (t Target) Deletions(progress ProgressMap, polled []metadata.MirrorTopic) (all []kctlmsg.MirrorDeletion) {
+	newer := map[string][]metadata.PendingSetting{}
+	for _, mt := range polled {
+		newer[mt.Name] = mt.Pending
+	}
+	for _, mt := range t.topicsNotEnded() {
+		local, exists := t.Image.TopicByID(mt.ID)
+		if !exists {
+			continue
+		}
+		pending, ok := newer[mt.Name]
+		if !ok {
+			pending = mt.Pending
+		}
+		for _, p := range pending {
+			value := config.ParseStored(p.Value).Value
+			all = append(all, kctlmsg.MirrorDeletion{Topic: mt.Name, Setting: p.Name, Value: value, Partition: -1})
+		}
+		for i := range local.Partitions {
+			if p := progress[TopicPartition{mt.Name, int32(i)}]; p.Unexpired > 0 {
+				all = append(all, kctlmsg.MirrorDeletion{
+					Topic: mt.Name, Partition: int32(i), From: p.Start, To: p.PendingStart, Empties: p.emptiesLog(),
+				})
+			}
+		}
+	}
+	return all
+}
+
+// hasSeenStart reports whether the progress takes account of that log start of the source.
+func (p Progress) hasSeenStart(start int64) bool {
+	return p.SourceStart >= start && !p.Unassessed
+}
+
+// LogStartNotes names the partitions whose log starts differ from the source's on purpose, and stay so
+// after a cut-over.
+func (t Target) LogStartNotes(progress ProgressMap) (notes []kctlmsg.MirrorNote) {
+	for _, mt := range t.topicsNotEnded() {
+		local, exists := t.Image.TopicByID(mt.ID)
+		for i := 0; exists && i < len(local.Partitions); i++ {
+			p, text := progress[TopicPartition{mt.Name, int32(i)}], ""
+			switch {
+			case !p.Known:
+			case p.Start < p.SourceStart && p.PendingStart == 0 && mt.Adopted.Millis != 0:
+				text = fmt.Sprintf("retains offsets from %d up to %d, which the source has deleted", p.Start, p.SourceStart)
+			case p.Start > p.SourceStart && p.MissingOldest == 0 &&
+				(!t.settings.FollowsLogStart() || len(mt.Adopted.Declined) > 0):
+				text = fmt.Sprintf("is missing the source's offsets from %d up to %d, because retention in this "+
+					"cluster has deleted them",
+					p.SourceStart, p.Start)
+			}
+			if text != "" {
+				notes = append(notes, kctlmsg.MirrorNote{Topic: mt.Name, Text: fmt.Sprintf("%s-%d %s", mt.Name, i, text)})
+			}
+		}
+	}
+	return notes
+}

@@ -1,0 +1,121 @@
+package mirror
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// This file decides what a copy may discard. By itself, a copy discards only what the source's
+// users have told the source to discard. Any other record that the source cannot give again goes
+// only after a plan has counted it, and the user has agreed.
+//
+//	adoption    discards nothing, and its older records outlast the source's trims (LogStartPolicy).
+//	compaction  reaches only the records that the source is known to compact too (MayCompact).
+//	cut-over    applies the source's pending deletions, with the user's consent (CheckDeletions).
+//	recovery    removes what follows the fork. The older records that only this cluster has need a
+//	            consent of their own (Recovery.lossOf).
+
+// LogStartPolicy say how a topic's log start follows the source's.
+type LogStartPolicy struct {
+	Follows bool          // false if retention.* is excluded from copying
+	Delay   time.Duration // karst.mirror.delete.delay.ms, or 0 during a cut-over
+	// AdoptedAt is the source's log start when the partition was adopted. The start does not follow
+	// while the log has records below that offset, because no other copy of them is left.
+	AdoptedAt int64
+}
+
+// AppliesTo reports whether the start of the log follows the source's now.
+func (r LogStartPolicy) AppliesTo(log LogState) bool { return r.Follows && log.Start >= r.AdoptedAt }
+
+// MayCompact reports whether a replica may compact the records that it had before source was read
+// from the source. Records arrive at once and settings later, so the local cleanup.policy alone may
+// be one that the source has given up. minLag is the local min.compaction.lag.ms. A setting that is
+// not copied is the user's own choice.
+func (s Settings) MayCompact(source SourceCleanup, minLag time.Duration) bool {
+	return !s.Properties.Match(cleanupPolicy) ||
+		source.Compacts && (source.MinLag <= minLag || !s.Properties.Match(minCompactionLagMs))
+}
+
+// emptiesLog reports whether the pending log start leaves no record, although the retention would.
+func (p Progress) emptiesLog() bool {
+	return p.Unexpired > 0 && p.PendingStart >= max(p.End, p.SourceEnd)
+}
+
+// CheckDeletions returns what a cut-over stores about the user's choice, or the reason why the
+// choice does not cover the deletions. A cluster that keeps no origins can store only the choice to
+// keep the records, so there the consent to empty a partition is checked only here.
+func (t Target) CheckDeletions(choice kctlmsg.DeletionsChoice, deletions []kctlmsg.MirrorDeletion,
+) (metadata.CutoverDeletions, error) {
+	emptied := slices.IndexFunc(deletions, func(d kctlmsg.MirrorDeletion) bool {
+		return d.Empties && !IsRepartitionTopic(d.Topic)
+	})
+	switch {
+	case choice == kctlmsg.DeleteNothing:
+		return metadata.DeleteNothing, nil
+	case choice == kctlmsg.DeleteAll:
+		return metadata.DeleteAll, nil
+	case choice != kctlmsg.DeleteAfterAsking && choice != kctlmsg.DeleteUnlessEmpty:
+		return 0, badRequest("invalid deletion mode %q for a cutover", choice)
+	case emptied >= 0:
+		return 0, rejected("%s-%d: %s", deletions[emptied].Topic, deletions[emptied].Partition, wouldEmpty)
+	case choice == kctlmsg.DeleteAfterAsking && len(deletions) > 0:
+		return 0, rejected("the cutover would delete records, which requires confirmation")
+	}
+	return metadata.DeleteUnlessEmpty, nil
+}
+
+const wouldEmpty = "the source has deleted all records of the partition, and the cutover would delete them from this " +
+	"cluster too; use --keep-records to keep them, or --yes to delete them"
+
+// IsLossless reports whether the source gives again all that a recovery removes from a partition.
+// Such a partition still follows the source, so its offsets move while the user decides.
+func IsLossless(l kctlmsg.MirrorLoss) bool { return l.Cause.Is(kctlmsg.CauseOlderAtSource, l.Reason) }
+
+// lossOf returns the offsets that a recovery removes from a partition, or why it must not.
+func (r Recovery) lossOf(t *metadata.MirrorTopic, partition int32, source *SourceTopic) (kctlmsg.MirrorLoss, error) {
+	record, name := t.Partition(partition), fmt.Sprintf("%s-%d", t.Name, partition)
+	p, reported := r.Progress[TopicPartition{t.Name, partition}]
+	loss := kctlmsg.MirrorLoss{
+		Topic: t.Name, Partition: partition, LagRecords: -1, From: p.Start, To: p.End, FromScratch: true, Reason: record.Reason,
+	}
+	fork := divergenceOffset(record, p.End)
+	switch {
+	case !reported:
+		return loss, rejected("the leader of %s is not responding, so it is unknown which records would be removed", name)
+	case source.Replaces(t):
+		loss.Reason = "the source topic has a different topic ID"
+		return loss, nil
+	case !hasFailed(record):
+		loss.Cause = kctlmsg.CauseOlderAtSource
+		loss.Reason = "the source has these records and older ones, so all are copied again"
+	case record.Cause == metadata.MirrorDiverged && !record.FromScratch && fork > p.Start:
+		loss.From, loss.FromScratch = fork, false
+	}
+	older, how := int64(0), fmt.Sprintf("again from offset %d", fork)
+	if loss.FromScratch {
+		if int(partition) >= len(source.Starts) {
+			return loss, rejected("the source did not report the log start offset of %s, so it is unknown which "+
+				"records would be removed", name)
+		}
+		older, how = min(fork, source.Starts[partition])-p.Start, "again from the beginning"
+	}
+	lost := "the records that the source has lost"
+	if older > 0 {
+		lost = fmt.Sprintf("%s (starting at %d) that the source no longer has", humanize.Count(older, "older offset"), p.Start)
+	} else if !strings.HasSuffix(record.Reason, sourceHasHole) {
+		return loss, nil
+	}
+	if !r.DiscardOlder {
+		return loss, rejected("recovering %s requires copying it %s, which would also discard %s. To proceed, "+
+			"save those records with `kctl consume` and add --discard-older; otherwise, exclude the topic with "+
+			"--topics", name, how, lost)
+	}
+	loss.Cause, loss.Reason = "", loss.Reason+"; this also discards "+lost
+	return loss, nil
+}

@@ -1,0 +1,104 @@
+package mirror
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/internal/util/lazyregexp"
+)
+
+// A filter keeps topics, groups and ACLs out of a copy, so a value that a template or a script has
+// left empty or unresolved must not make the copy wider. Such a value is refused when it is given.
+// ParseSettings does not refuse it, because a mirror that has stored one must go on as it is.
+
+// MatchNone is a pattern that matches no name.
+const MatchNone = "^$"
+
+// placeholder finds $NAME, ${NAME} and {{NAME}}. As patterns they are valid, and match no name.
+var placeholder = lazyregexp.New(`^\$.|[^\\]\$\{|\{\{`)
+
+// IsExclusion reports whether a setting is a filter that leaves names out.
+func IsExclusion(setting string) bool { return strings.HasSuffix(setting, ".exclude") }
+
+// CheckFilterChanges refuses changes of a mirror's settings that have an empty or unresolved
+// filter. stored is nil for a new mirror. An empty value restores the default, and is accepted
+// only in place of a filter that lets every name pass.
+func CheckFilterChanges(stored, changes map[string]string) error {
+	changes = maps.Clone(changes)
+	maps.DeleteFunc(changes, func(name, value string) bool {
+		if IsExclusion(name) {
+			return value == "" && stored[name] == ""
+		}
+		return value == "" && stored[name] == ".*"
+	})
+	if faults := InvalidFilters(changes); len(faults) > 0 {
+		return fmt.Errorf("%s; specify the patterns, or use .* for all names or %s for none", faults[0].Text, MatchNone)
+	}
+	return nil
+}
+
+// InvalidFilter is a filter that is empty or unresolved.
+type InvalidFilter struct{ Setting, Text string }
+
+// InvalidFilters finds the empty and unresolved filters among a mirror's settings.
+func InvalidFilters(settings map[string]string) (faults []InvalidFilter) {
+	for _, name := range slices.Sorted(maps.Keys(filterDefaults)) {
+		value, given := settings[name]
+		patterns := SplitPatterns(value)
+		switch i := slices.IndexFunc(patterns, placeholder().MatchString); {
+		case given && len(patterns) == 0:
+			faults = append(faults, InvalidFilter{name, name + " is empty"})
+		case i >= 0:
+			text := fmt.Sprintf("%s contains the unresolved variable %.100q", name, patterns[i])
+			if !strings.Contains(patterns[i], "{") && strings.HasPrefix(name, "groups.") { // such as $Default of Event Hubs
+				text += fmt.Sprintf(" (to match a group with that name, use %.100s)", humanize.ShellQuote(`\`+patterns[i]))
+			}
+			faults = append(faults, InvalidFilter{name, text})
+		}
+	}
+	return faults
+}
+
+// MirrorMakerExcludes is the default of MirrorMaker's topics.exclude.
+const MirrorMakerExcludes = `mm2.*\.internal,.*\.replica,__.*`
+
+// BrokerTopics matches the topics that some vendors' brokers write themselves. Nobody can stop
+// those writers, so a copy of them would hold up a cut-over, or have late writes after it.
+const BrokerTopics = "(_confluent-metrics|_confluent-telemetry.*|_redpanda.*)"
+
+// BrokerTopicsToExclude returns the source's topics for which a new mirror adds BrokerTopics to its
+// topics.exclude. There are none if the user has chosen the topics. The pattern is no part of the
+// default, which existing mirrors use too. It is stored only where it is needed.
+func BrokerTopicsToExclude(topics []string, settings map[string]string) []string {
+	exclude := settings[TopicsExclude]
+	if !includesAll(settings[TopicsInclude]) || exclude != "" && exclude != MirrorMakerExcludes {
+		return nil
+	}
+	f, _ := NewFilter(BrokerTopics) // the pattern is valid
+	return slices.DeleteFunc(slices.Clone(topics), func(name string) bool { return !f.Match(name) })
+}
+
+// CustomExclusions returns the patterns of an exclusion that are meant for particular names. The
+// others are defaults, or stand for all names or for none.
+func CustomExclusions(list string) []string {
+	usual := append(SplitPatterns(MirrorMakerExcludes), ".*", MatchNone, BrokerTopics)
+	return slices.DeleteFunc(SplitPatterns(list), func(p string) bool { return slices.Contains(usual, p) })
+}
+
+// UnmatchedPatterns returns those of some valid patterns that match none of the names.
+func UnmatchedPatterns(patterns, names []string) []string {
+	return slices.DeleteFunc(slices.Clone(patterns), func(p string) bool {
+		f, _ := NewFilter(p) // the pattern is valid
+		return slices.ContainsFunc(names, f.Match)
+	})
+}
+
+// WithExclusion returns the topics.exclude of a mirror's settings, or its default, with one more
+// pattern.
+func WithExclusion(settings map[string]string, added string) string {
+	return cmp.Or(settings[TopicsExclude], filterDefaults[TopicsExclude]) + "," + added
+}

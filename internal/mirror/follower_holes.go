@@ -1,0 +1,239 @@
+package mirror
+
+import (
+	"errors"
+	"math"
+
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/incomplete"
+)
+
+// Offsets that the local log has merely filled in are unproven until the source shows that it has no
+// records there either. If it has one, the partition fails, and a recovery copies it again from
+// there. The fillers themselves say what to ask for, so the metadata stores nothing:
+//
+//   - After empty responses, the follower fills a compacted log up to the source's end. Its fetches
+//     go on from the start of those fillers until the source sends a batch. So no record follows
+//     an unproven filler, and a new leader finds them all at the log's end.
+//   - A repair leaves fillers anywhere within LogState.Holes. A HoleCheck reads only that range.
+
+// noFillers is above every offset.
+const noFillers = math.MaxInt64
+
+// fillersAtEnd returns where the fillers at the local log's end begin, but no offset below start.
+// It returns noFillers if there are none.
+func fillersAtEnd(start, end int64, local LocalLog) (int64, error) {
+	from := int64(noFillers)
+	for end > start {
+		b, err := local.BatchAt(end - 1)
+		if err != nil || !b.IsFiller() || b.BaseOffset() >= end {
+			return from, err
+		}
+		end = max(start, b.BaseOffset())
+		from = end
+	}
+	return from, nil
+}
+
+// verifyFillers compares a response with the fillers at the local log's end.
+func (f *Follower) verifyFillers(r FetchResponse, log LogState, local LocalLog) Step {
+	if f.filledFrom == noFillers {
+		return Step{}
+	}
+	found, next, err := firstRecordIn(Page{Records: r.Records}, incomplete.Range{From: r.Request.From, To: log.End})
+	switch {
+	case errors.Is(err, ErrNothingYet):
+	case err != nil:
+		return Step{Wait: err}
+	case found >= 0:
+		return divergedWithin(found, local, onlyAtSource, found)
+	case next < log.End:
+		f.filledFrom = next
+	default:
+		f.filledFrom = noFillers
+	}
+	return Step{}
+}
+
+const onlyAtSource = "the copy has a hole at offset %d, where the source has records"
+
+// firstRecordIn returns the offset of a page's first record within r, or -1, and the offset of the
+// next read. The page was read at r.From.
+func firstRecordIn(p Page, r incomplete.Range) (found, next int64, err error) {
+	records := batch.NewReader(0)
+	defer records.Close()
+	found = -1
+	next, err = p.walk(r.From, func(b batch.Batch) error {
+		if found >= 0 || b.RecordCount() == 0 || b.BaseOffset() >= r.To {
+			return nil
+		}
+		if err := records.Reset(b); err != nil {
+			return err
+		}
+		for found < 0 && records.NextWithin(batch.WholeRecordBytes) {
+			if at := records.Record().Offset; at >= r.From && at < r.To {
+				found = at
+			}
+		}
+		return records.Err()
+	})
+	return found, next, err
+}
+
+// withHole makes the recovery from a step's failure begin at an earlier hole that lies within the
+// source's log, so that the user need not recover twice.
+func withHole(s Step, r CheckResponse, local LocalLog) Step {
+	log := local.State()
+	at := max(log.Holes.From, log.Start, r.Start)
+	if s.Failure == nil || at >= min(log.Holes.To, s.Failure.At) {
+		return s
+	}
+	if b, err := local.BatchAt(at); err != nil || !b.IsFiller() {
+		return s // a HoleCheck follows the recovery
+	}
+	return divergedWithin(at, local, "%s; the copy also has a hole at offset %d", s.Failure.Text, at)
+}
+
+func fillersOf(p Page) (all []incomplete.Range) {
+	eachBatch(p.Records, func(b batch.Batch) bool {
+		if b.IsFiller() && b.ProducerID() < 0 {
+			all = append(all, incomplete.Range{From: b.BaseOffset(), To: b.NextOffset()})
+		}
+		return true
+	})
+	return all
+}
+
+// sourceHasHole ends the reason of a failure whose recovery also discards older records. It must not
+// change, because the recovery reads it from the reason that is stored in the metadata.
+const sourceHasHole = "; this copy may also have records that a repair of the source has given up"
+
+// NoteSourceHole adds to a failure that its recovery would discard records in whose place the
+// source's log has a hole. The source's offsets do not show that, only its batches do.
+//
+// The recovery of a repaired copy is meant to bring records back, so all that it would replace is
+// read. Otherwise the user is told of a loss anyway, and only the front of the log is read.
+func (f *Failure) NoteSourceHole(local LocalLog, source SourceLog) {
+	log := local.State()
+	replaced, repaired := incomplete.Range{From: f.At, To: log.End}, f.Reason == Diverged && !log.Holes.Empty()
+	if f.FromScratch || log.StaleKeyRisk.Unchecked {
+		replaced.From = log.Start
+	} else if !repaired {
+		return
+	}
+	if !repaired {
+		replaced.To = replaced.From + 1
+	}
+	if found, err := fillsHole(local, source, replaced); found || repaired && err != nil {
+		f.Text += sourceHasHole
+	}
+}
+
+// fillsHole reports whether the local log has a record in a hole of the source's pages that cover r.
+func fillsHole(local LocalLog, source SourceLog, r incomplete.Range) (bool, error) {
+	for !r.Empty() {
+		page, err := source.Read(r.From, false)
+		if err != nil {
+			return false, err
+		}
+		for _, hole := range fillersOf(page) {
+			hole.From = max(hole.From, r.From)
+			own, _ := local.Read(hole.From, false) // the hole may lie beyond the local log's end
+			if found, _, _ := firstRecordIn(own, hole); found >= 0 {
+				return true, nil
+			}
+		}
+		if len(page.Records) > 0 {
+			r.To = min(r.To, page.HighWatermark)
+		}
+		if r.From, err = page.walk(r.From, func(batch.Batch) error { return nil }); err != nil {
+			return false, err
+		}
+	}
+	return false, nil
+}
+
+// A HoleCheck asks the source for the offsets that repairs of the local log have given up. One
+// goroutine uses it, and needs no lock of the Follower for that.
+type HoleCheck struct {
+	unread incomplete.Range   // of the local log
+	holes  []incomplete.Range // found there, and not proven yet
+
+	// NoHoles says that the local log has shown no hole, as after a recovery.
+	NoHoles bool
+	Failure *Failure
+}
+
+// HolesUnverified reports whether the local log may have a hole that the source can fill.
+func (f *Follower) HolesUnverified(log LogState) bool { return !f.holesVerified && !log.Holes.Empty() }
+
+// HoleCheck returns the check that is to run now, or nil.
+func (f *Follower) HoleCheck(log LogState) *HoleCheck {
+	if !f.HolesUnverified(log) || !f.Verified() {
+		return nil
+	}
+	if f.holes == nil {
+		f.holes = &HoleCheck{unread: incomplete.Range{From: log.Holes.From, To: min(log.Holes.To, log.End)}, NoHoles: true}
+	}
+	return f.holes
+}
+
+// FinishHoleCheck takes the result of the HoleCheck, which is done.
+func (f *Follower) FinishHoleCheck() { f.holesVerified = f.holes.Failure == nil }
+
+// Step reads one page of either log. After an error, such as ErrNothingYet, the caller tries again
+// later.
+func (c *HoleCheck) Step(local LocalLog, source SourceLog) (done bool, err error) {
+	log := local.State()
+	c.unread.From = max(c.unread.From, log.Start)
+	switch {
+	case len(c.holes) > 0:
+		err = c.checkSource(local, source)
+	case !c.unread.Empty():
+		err = c.findHoles(log, local)
+	}
+	return c.Failure != nil || len(c.holes) == 0 && c.unread.Empty(), err
+}
+
+func (c *HoleCheck) findHoles(log LogState, local LocalLog) error {
+	page, err := local.Read(c.unread.From, false)
+	if err != nil {
+		return err
+	}
+	next, err := page.walk(c.unread.From, func(b batch.Batch) error {
+		hole := incomplete.Range{From: c.unread.From, To: b.BaseOffset()} // the object store has gaps for fillers
+		if log.Compacted || hole.From < log.CompactedTo {
+			hole.From = max(hole.From, hole.To)
+		}
+		if b.IsFiller() {
+			hole.To = b.NextOffset()
+		}
+		if !hole.Empty() && hole.From < c.unread.To {
+			c.holes, c.NoHoles = append(c.holes, hole), false
+		}
+		c.unread.From = b.NextOffset()
+		return nil
+	})
+	c.unread.From = max(c.unread.From, next)
+	return err
+}
+
+func (c *HoleCheck) checkSource(local LocalLog, source SourceLog) error {
+	hole := &c.holes[0]
+	page, err := source.Read(hole.From, false)
+	if err != nil {
+		return err
+	}
+	found, next, err := firstRecordIn(page, *hole)
+	switch {
+	case err != nil:
+	case found >= 0:
+		s := divergedWithin(found, local, onlyAtSource, found)
+		c.Failure, err = s.Failure, s.Wait
+	case next < hole.To:
+		hole.From = next
+	default:
+		c.holes = c.holes[1:]
+	}
+	return err
+}

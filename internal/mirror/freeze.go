@@ -1,0 +1,101 @@
+package mirror
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// FreezeRejections has, by topic, why the source does not let it be frozen.
+type FreezeRejections map[string]string
+
+// NeedsAlterConfigs is the one reason in FreezeRejections that a permission removes.
+const NeedsAlterConfigs = "the mirror's user needs AlterConfigs"
+
+// First returns the topic that stands for all in a message. r must not be empty.
+func (r FreezeRejections) First() string { return slices.Min(slices.Collect(maps.Keys(r))) }
+
+// Topics names the refused topics.
+func (r FreezeRejections) Topics() string {
+	if len(r) == 1 {
+		return "topic " + r.First()
+	}
+	return fmt.Sprintf("topic %s and %d more", r.First(), len(r)-1)
+}
+
+// Explain says why a cut-over cannot freeze the topics that were tried, and what to do instead.
+func (r FreezeRejections) Explain(m *metadata.Mirror, tried []string) string {
+	text := fmt.Sprintf("%s cannot be frozen: %s; ", r.Topics(), r[r.First()])
+	if r[r.First()] == NeedsAlterConfigs {
+		text = fmt.Sprintf("%s on %s in the source cluster; grant the permission, or ", NeedsAlterConfigs, r.Topics())
+	}
+	others := slices.DeleteFunc(slices.Sorted(slices.Values(tried)), func(name string) bool { return r[name] != "" })
+	if len(others) == 0 {
+		return text + "stop the producers yourself and cut over without --freeze"
+	}
+	avoided := slices.Collect(maps.Keys(r))
+	for mt := range m.Topics() {
+		if _, found := slices.BinarySearch(others, mt.Name); !found {
+			avoided = append(avoided, mt.Name)
+		}
+	}
+	patterns := humanize.ShellQuote(strings.Join(patternsFor(others, avoided), ","))
+	return text + "first run " + humanize.Command("`kctl mirror cutover %s --freeze --topics "+patterns+"`", m.Name) +
+		", and then cut over the remaining topics without --freeze"
+}
+
+// patternsFor returns patterns that match some sorted names, and none of the avoided ones. It
+// shortens a long list to prefixes.
+func patternsFor(names, avoided []string) (patterns []string) {
+	const longList = 10
+	slices.Sort(avoided)
+	for _, name := range names {
+		p := regexp.QuoteMeta(name)
+		for n := 1; n <= len(name) && len(names) > longList; n++ {
+			if i, _ := slices.BinarySearch(avoided, name[:n]); i == len(avoided) || !strings.HasPrefix(avoided[i], name[:n]) {
+				p = regexp.QuoteMeta(name[:n]) + ".*"
+				break
+			}
+		}
+		patterns = append(patterns, p)
+	}
+	return slices.Compact(patterns)
+}
+
+// CheckFrozen refuses a freeze of topics whose copy has ended without one, since only a running
+// cut-over freezes. lifted are the topics that the source shows as no longer frozen.
+func (t Target) CheckFrozen(lifted []string) error {
+	for _, mt := range t.topicsInState(metadata.MirrorStopped) {
+		if !t.isDeletedLocally(mt) && (!mt.Frozen || slices.Contains(lifted, mt.Name)) {
+			return rejected("topic %s is not frozen on the source, and cannot be frozen because its mirroring has "+
+				"already ended; exclude it with --topics. To block writes manually, set %s=%s on the source topic",
+				mt.Name, MaxMessageBytes, FrozenBytes)
+		}
+	}
+	return nil
+}
+
+// overwrittenLimits names the topics that were frozen before this mirror could copy their size limit.
+func (o Observed) overwrittenLimits() []kctlmsg.MissingItem {
+	names := slices.DeleteFunc(slices.Clone(o.Topics), func(name string) bool {
+		mt, known := o.Mirror.Topic(name)
+		return !o.Frozen[name] || known && (mt.Freeze || mt.Frozen) ||
+			o.View.Image.Configs(topicResource(name))[MaxMessageBytes] != ""
+	})
+	if len(names) == 0 {
+		return nil
+	}
+	return []kctlmsg.MissingItem{{
+		Kind: kctlmsg.MissingSettings, Topics: names, Unknown: true,
+		Text: "the original " + MaxMessageBytes + " of " + listNames("topic", names) + " is unknown, because a " +
+			"previous mirror overwrote it on the source to block writes (--freeze), so this cluster uses its default",
+		Advice: "restore the original value on the source, or set it in this cluster after the cutover; " +
+			"`kctl mirror delete` printed the value when the previous mirror was deleted",
+	}}
+}

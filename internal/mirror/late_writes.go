@@ -1,0 +1,103 @@
+package mirror
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// A topic whose copy has ended gets nothing more from the source, although the source may still
+// take writes: from a forgotten producer, or from all of them if the failover was a rehearsal. So
+// the controller counts what the source gains, and no later cut-over calls such a topic done.
+
+// WatchedForLateWrites lists the stopped topics that the controller checks for late writes at the source. A
+// topic is watched for LateWriteWindow after it was cut over, or opened again by `kctl mirror back
+// --cancel`. All selected topics are watched while any is, or while the mirror still copies.
+func WatchedForLateWrites(m *metadata.Mirror, now time.Time) []*metadata.MirrorTopic {
+	stopped := Target{Topics: slices.Collect(m.Topics())}.topicsInState(metadata.MirrorStopped)
+	recent := func(t *metadata.MirrorTopic) bool {
+		return t.Ends != nil && now.Sub(time.UnixMilli(t.EndedMillis)) <= LateWriteWindow
+	}
+	all := m.State.IsFetching() || slices.ContainsFunc(stopped, recent)
+	settings, _ := ParseSettings(m.Settings) // the settings were validated before they were stored
+	return slices.DeleteFunc(stopped, func(t *metadata.MirrorTopic) bool {
+		return !recent(t) && (!all || !settings.Selects(t.Name))
+	})
+}
+
+// LateRecords counts the offsets that a topic has gained at the source since its copy ended, in new
+// partitions too, without those that `kctl mirror back` has sent. It returns 0 if the source's
+// leader epochs have caught up with the local ones, which jumped at the end of the copy: the source
+// is then a copy of this cluster.
+func LateRecords(im *metadata.Image, t *metadata.MirrorTopic, ends []SourceEnd) int64 {
+	late, _ := countLate(im, t, ends)
+	return late
+}
+
+// countLate is LateRecords. complete is false if it is unknown where a partition's copy ended.
+func countLate(im *metadata.Image, t *metadata.MirrorTopic, ends []SourceEnd) (late int64, complete bool) {
+	local, exists := im.TopicByID(t.ID)
+	copied, complete := copiedTo(t), true
+	for i, end := range ends {
+		if exists && int32(local.Partitions[0].LeaderEpoch)-end.Epoch < maxStaleEpochs {
+			return 0, true
+		}
+		if then := endAt(copied, i); then != unknownEnd {
+			late += max(0, end.HighWatermark-max(then, sentBackEnd(t, int32(i))))
+		} else if end.HighWatermark > end.Start {
+			complete = false
+		}
+	}
+	return late, complete
+}
+
+// AlreadyStopped returns the selected topics that a cut-over of the target covers, and whose copy
+// has already ended.
+func (t Target) AlreadyStopped() []*metadata.MirrorTopic {
+	if t.WholeMirror {
+		t.Topics = slices.Collect(t.Mirror.Topics())
+	}
+	settings, _ := ParseSettings(t.Mirror.Settings) // the settings were validated before they were stored
+	return t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
+		return mt.State == metadata.MirrorStopped && settings.Selects(mt.Name)
+	})
+}
+
+// OutdatedNotes returns a note for each topic of AlreadyStopped that may lack records of the source.
+func (t Target) OutdatedNotes(source []SourceTopic, ends map[string][]SourceEnd) (notes []kctlmsg.MirrorNote) {
+	for _, mt := range t.AlreadyStopped() {
+		s, listed := FindTopic(source, mt.Name)
+		late, complete := countLate(t.Image, mt, ends[mt.Name])
+		var why string
+		switch {
+		case !listed:
+			continue
+		case deletedAfterFailover(t.Image, mt):
+			notes = append(notes, notMirroredNote(t.Mirror, mt.Name))
+			continue
+		case s.Replaces(mt):
+			why = "the topic was deleted and recreated on the source"
+		case late > 0:
+			why = fmt.Sprintf("the source's end offsets have advanced by %d since then", late)
+		case slices.ContainsFunc(ends[mt.Name], func(e SourceEnd) bool { return !e.Known }):
+			notes = append(notes, kctlmsg.MirrorNote{
+				Topic: mt.Name, Text: "the source did not report the end offsets of topic " + mt.Name,
+			})
+			continue
+		case !complete:
+			why = "the source may have received records since then (check with " +
+				humanize.Command("`kctl mirror verify %s`", t.Mirror.Name) + ")"
+		default:
+			continue
+		}
+		notes = append(notes, kctlmsg.MirrorNote{Topic: mt.Name, Text: fmt.Sprintf(
+			"mirroring of topic %s ended earlier, and %s. To keep the topic unchanged in this cluster, add it to %s. "+
+				"To discard it and copy it again, delete it from this cluster and run `kctl mirror resume %s`",
+			mt.Name, why, TopicsExclude, humanize.ShellQuote(t.Mirror.Name))})
+	}
+	return notes
+}

@@ -1,0 +1,61 @@
+package metasync
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/internal/mirror"
+	"github.com/karstlog/karst/internal/mirror/sourcecluster"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// groupsReport counts the groups that were read, and names what could not be.
+func groupsReport(r sourcecluster.Groups) (e kctlmsg.MirrorMetadata) {
+	for _, p := range r.Unmatched {
+		e.Skipped = append(e.Skipped, notef("The pattern %q matches no group: the group does not exist on the "+
+			"source, is excluded, or the mirror's user does not have Describe on it.", p))
+	}
+	if r.Hidden {
+		e.MissingPermissions = append(e.MissingPermissions, hiddenGroupsNote(r))
+	}
+	if r.Err != nil {
+		e.Skipped = append(e.Skipped, notef("Some groups may be missing: %s.", r.Err))
+	}
+	for _, g := range r.All {
+		switch {
+		case g.Denied():
+			e.MissingPermissions = append(e.MissingPermissions, unreadNote(g))
+		case g.Err != nil:
+			e.Skipped = append(e.Skipped, unreadNote(g))
+		case len(g.Offsets) > 0:
+			e.Groups++
+			for _, m := range mirror.Redeliveries(g.ID, g.Finished) {
+				e.Skipped = append(e.Skipped, noteOf(m, kctlmsg.NoteRepeatedJobs))
+			}
+		}
+	}
+	return e
+}
+
+func unreadNote(g *sourcecluster.Group) kctlmsg.MirrorNote {
+	if g.Denied() {
+		return noteOf(mirror.DeniedGroupEntry(g.ID), kctlmsg.NoteDeniedGroups)
+	}
+	return groupNotef(g.ID, "could not be read from the source: %s", g.Err)
+}
+
+// hiddenGroupsNote keeps a mirror from catching up only if it copies no offsets at all. A standby
+// whose user sees just its own groups does its job.
+func hiddenGroupsNote(r sourcecluster.Groups) kctlmsg.MirrorNote {
+	if slices.ContainsFunc(r.All, (*sourcecluster.Group).Exists) {
+		return mirror.HiddenGroupsEntry().Note("")
+	}
+	return mirror.HiddenGroupsEntry().Note(kctlmsg.NoteDeniedGroups)
+}
+
+// noteOf returns an entry about a group as a note that brokers can send to each other.
+func noteOf(m kctlmsg.MissingItem, kind string) kctlmsg.MirrorNote {
+	n := m.Note(kind)
+	n.Group = strings.ToValidUTF8(n.Group, "?")
+	return n
+}

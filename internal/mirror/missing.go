@@ -1,0 +1,190 @@
+package mirror
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// A copy can equal all that the source shows, and its clients can still fail here: the source may
+// keep permissions and schemas outside the cluster, and leave groups out of its lists. So the
+// preview, `kctl mirror verify` and the cut-over observe both clusters in one way, and print one
+// list. People stop reading a list that is never empty, so every entry needs evidence, and ends
+// when its advice is followed. Only what cannot be made up for afterwards holds up a cut-over:
+// offsets, and finished jobs. The status repeats those entries that cost no further request.
+
+const (
+	maxMissing = 100 // entries of one kind
+	maxNamed   = 5   // names in one text
+)
+
+// Observed is what was seen of both clusters. A part that nobody has looked at is the zero value.
+type Observed struct {
+	View   controller.View
+	Mirror *metadata.Mirror // a planned one has only its name and its settings
+	Err    error            // why the source could not be asked at all
+
+	Topics      []string      // those that are asked about, sorted
+	WholeMirror bool          // they are all of the mirror's
+	Others      []SourceTopic // the source's topics that the mirror neither has nor selects
+	// Hidden has what the mirror selects, the source's ACLs name, and its user may not describe.
+	Hidden    []HiddenTopic
+	HiddenErr error
+
+	Frozen map[string]bool // whether the source shows a topic as frozen
+
+	Groups ObservedGroups
+	Access *ObservedAccess
+	// Schemas has, by topic, the schemas that a sample of its records names. SchemasErr says why
+	// topics are lacking in it. Both are nil if the registry here serves the source's own topic.
+	Schemas    map[string][]SchemaUse
+	SchemasErr error
+}
+
+// FindMissing lists what the source's clients will miss here, first what holds up a cut-over.
+func FindMissing(o Observed) (all []kctlmsg.MissingItem) {
+	switch {
+	case o.Err != nil:
+		return []kctlmsg.MissingItem{uncheckedEntry(kctlmsg.MissingUnchecked,
+			"whether this cluster is ready for the source cluster's clients", o.Err)}
+	case o.Mirror == nil:
+		return nil
+	}
+	for _, some := range [][]kctlmsg.MissingItem{
+		o.missingGroups(), o.redeliveries(), o.missingPermissions(), o.ineffectiveACLs(), o.missingSchemas(),
+		o.hiddenTopics(), o.excludedByDefault(), o.overwrittenLimits(),
+	} {
+		if more := len(some) - maxMissing; more > 0 {
+			some = append(some[:maxMissing], kctlmsg.MissingItem{
+				Kind: some[0].Kind, Text: fmt.Sprintf("%d more similar items are omitted",
+					more), Advice: "fix the listed items first",
+			})
+		}
+		all = append(all, some...)
+	}
+	return all
+}
+
+func uncheckedEntry(kind kctlmsg.MissingKind, what string, err error) kctlmsg.MissingItem {
+	return kctlmsg.MissingItem{
+		Kind: kind, Unknown: true, Text: fmt.Sprintf("cannot determine %s: %v", what, err),
+		Advice: "try again, and if the check times out, select fewer topics with --topics",
+	}
+}
+
+// HiddenTopic is a name or a prefix for which the source does not tell whether it has topics.
+type HiddenTopic struct {
+	Name     string
+	Prefixed bool
+}
+
+// MissingEntry returns the entry about it.
+func (h HiddenTopic) MissingEntry() kctlmsg.MissingItem {
+	what, otherwise := "a topic named ", "exclude the topic if no client needs it"
+	if h.Prefixed { // to exclude the prefix would also stop the copies of the topics that are not hidden
+		what, otherwise = "topics whose names begin with ", "remove those topics from "+TopicsInclude
+	}
+	return kctlmsg.MissingItem{
+		Kind: kctlmsg.MissingTopics, Topics: []string{h.Name}, Unknown: true,
+		Text: "the source may have " + what + h.Name + ", which cannot be copied because the mirror's user " +
+			"does not have the Describe permission",
+		Advice: "grant that user Read (which implies Describe) and DescribeConfigs on the source, or " + otherwise,
+	}
+}
+
+func (o Observed) hiddenTopics() (all []kctlmsg.MissingItem) {
+	if o.HiddenErr != nil {
+		all = append(all, uncheckedEntry(kctlmsg.MissingTopics,
+			"whether an ACL hides source topics from the mirror's user", o.HiddenErr))
+	}
+	for _, h := range o.Hidden {
+		m := h.MissingEntry()
+		if !h.Prefixed {
+			m.Command = o.alterFilter(TopicsExclude, SplitPatterns(WithExclusion(o.Mirror.Settings, literalPatterns(m.Topics)[0])))
+		}
+		all = append(all, m)
+	}
+	return all
+}
+
+// defaultExclusion is the default exclusion that is meant for the brokers' own topics. Kafka
+// Connect and other applications use such names too.
+const defaultExclusion = "__.*"
+
+// tieringTopic has the state of Apache Kafka's tiered storage, which no client reads.
+const tieringTopic = "__remote_log_metadata"
+
+// excludedByDefault names the topics that only defaultExclusion leaves out.
+func (o Observed) excludedByDefault() []kctlmsg.MissingItem {
+	if !o.WholeMirror || o.Mirror.State.Ended() {
+		return nil
+	}
+	excluded := SplitPatterns(WithExclusion(o.Mirror.Settings, ""))
+	excluded = slices.DeleteFunc(excluded, func(p string) bool { return p == defaultExclusion })
+	excluded = append(excluded, tieringTopic)
+	wider, _ := ParseSettings(map[string]string{ // the patterns were validated before they were stored
+		TopicsInclude: o.Mirror.Settings[TopicsInclude], TopicsExclude: strings.Join(excluded, ","),
+	})
+	var names []string
+	for _, t := range o.Others {
+		if wider.Selects(t.Name) {
+			names = append(names, t.Name)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	advice := "to mirror such topics, set " + TopicsExclude + " to only the topics that you do not need " +
+		"(such as Kafka's tiered storage metadata topic)"
+	if o.filterNarrowsACLs() {
+		advice += ", and set " + ACLsInclude + " to keep copying all ACLs"
+	}
+	return []kctlmsg.MissingItem{{
+		Kind: kctlmsg.MissingTopics, Topics: names,
+		Text: "the default exclusion pattern " + defaultExclusion + " prevents mirroring of " +
+			listNames("topic", names),
+		Advice:  advice,
+		Command: o.alterFilter(TopicsExclude, excluded),
+	}}
+}
+
+// alterFilter returns the command that sets a filter of topics or groups. A mirror's first such
+// filter would also narrow the ACLs that it copies, which the command prevents.
+func (o Observed) alterFilter(setting string, patterns []string) string {
+	flags := humanize.ShellQuote(setting + "=" + strings.Join(patterns, ","))
+	if o.filterNarrowsACLs() {
+		flags += " -c " + humanize.ShellQuote(ACLsInclude+"=.*")
+	}
+	return humanize.Command("kctl mirror alter %s -c %s", o.Mirror.Name, flags)
+}
+
+func (o Observed) filterNarrowsACLs() bool {
+	return !hasFilter(o.Mirror.Settings) && o.Mirror.Settings[ACLsInclude] == ""
+}
+
+// literalPatterns returns patterns for exactly these names, which SplitPatterns leaves as they are.
+func literalPatterns(names []string) (patterns []string) {
+	escape := strings.NewReplacer(",", `\x2c`, " ", `\x20`, `\*`, `\x2a`, `\+`, `\x2b`, `\{`, `\x7b`)
+	for _, name := range names {
+		patterns = append(patterns, escape.Replace(regexp.QuoteMeta(name)))
+	}
+	return patterns
+}
+
+// listNames returns a phrase such as "the topics a, b".
+func listNames(noun string, names []string) string {
+	if len(names) > 1 {
+		noun += "s"
+	}
+	text := noun + " " + strings.Join(names[:min(len(names), maxNamed)], ", ")
+	if more := len(names) - maxNamed; more > 0 {
+		text += fmt.Sprintf(" and %d more", more)
+	}
+	return text
+}

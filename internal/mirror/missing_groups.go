@@ -1,0 +1,135 @@
+package mirror
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// ObservedGroups is what the source has shown of the groups that a mirror selects.
+type ObservedGroups struct {
+	All []ObservedGroup // sorted by id
+	Err error           // why some could not be read
+	// Hidden says that the source's ACLs may keep selected groups out of its list.
+	Hidden bool
+	// OnlyActive says that the source may list only groups with members, and that groups.include
+	// does not make up for that.
+	OnlyActive bool
+}
+
+// ObservedGroup is a group that exists at the source.
+type ObservedGroup struct {
+	ID     string
+	Denied bool     // the mirror's user may not describe it
+	Topics []string // those of the observed topics in which it has offsets
+	// Finished has, for each of a share group's Topics, the offsets above its start offsets that it
+	// has finished, or -1 if the source does not tell. No request can read which ones they are.
+	Finished map[string]int64
+}
+
+// MayHaveShareGroups reports whether a share group reads one of the topics, or that is unknown.
+func (o Observed) MayHaveShareGroups() bool {
+	return o.Err != nil || o.Groups.Err != nil ||
+		slices.ContainsFunc(o.Groups.All, func(g ObservedGroup) bool { return len(g.Finished) > 0 })
+}
+
+// DeniedGroupEntry is the entry about a group that the mirror's user may not describe.
+func DeniedGroupEntry(id string) kctlmsg.MissingItem {
+	return kctlmsg.MissingItem{
+		Kind: kctlmsg.MissingGroups, Groups: []string{id}, BlocksCutover: true,
+		Text: fmt.Sprintf("group %.200q is not copied, because the mirror's user is not authorized to describe it",
+			id),
+		Advice: "grant Describe on the group in the source cluster, or add the group to " + GroupsExclude,
+	}
+}
+
+// HiddenGroupsEntry is the entry about the groups that the source may hide.
+func HiddenGroupsEntry() kctlmsg.MissingItem {
+	return kctlmsg.MissingItem{
+		Kind: kctlmsg.MissingGroups, Unknown: true, BlocksCutover: true,
+		Text: "groups that the mirror's user is not authorized to describe are not copied, and they block a cutover",
+		Advice: "grant Describe on group * in the source cluster, or list all groups to migrate in " + GroupsInclude +
+			" (--groups)",
+	}
+}
+
+func (o Observed) missingGroups() (all []kctlmsg.MissingItem) {
+	var seen []string
+	read := map[string]bool{}
+	for _, g := range o.Groups.All {
+		if g.Denied {
+			all = append(all, DeniedGroupEntry(g.ID))
+		}
+		seen = append(seen, g.ID)
+		for _, topic := range g.Topics {
+			read[topic] = true
+		}
+	}
+	var m kctlmsg.MissingItem
+	switch {
+	case o.Groups.Err != nil:
+		return append(all, uncheckedEntry(kctlmsg.MissingGroups,
+			"whether all groups and share group acknowledgements are copied", o.Groups.Err))
+	case o.Groups.Hidden:
+		m = HiddenGroupsEntry()
+	case o.Groups.OnlyActive:
+		m = kctlmsg.MissingItem{
+			Kind: kctlmsg.MissingGroups, Unknown: true,
+			Topics: slices.DeleteFunc(slices.Clone(o.Topics), func(topic string) bool { return read[topic] }),
+			Text:   "the source lists only groups that have members, so the offsets of inactive groups may not be copied",
+			Advice: "list all groups, both active and inactive, in " + GroupsInclude + " (--groups)",
+		}
+		if len(m.Topics) > 0 {
+			m.Text += ", and no known group consumes " + listNames("topic", m.Topics)
+		}
+	default:
+		return all
+	}
+	seen = append(seen, LiteralNames(o.Mirror.Settings[GroupsInclude])...)
+	m.Groups = slices.Compact(slices.Sorted(slices.Values(seen)))
+	patterns := literalPatterns(m.Groups)
+	if !o.Groups.Hidden || len(patterns) == 0 { // the known groups are hardly all that move
+		patterns = append(patterns, "GROUPS")
+	}
+	m.Command = o.alterFilter(GroupsInclude, patterns)
+	return slices.Insert(all, 0, m)
+}
+
+func (o Observed) redeliveries() (all []kctlmsg.MissingItem) {
+	for _, g := range o.Groups.All {
+		all = append(all, Redeliveries(g.ID, g.Finished)...)
+	}
+	return slices.DeleteFunc(all, func(m kctlmsg.MissingItem) bool {
+		mt, known := o.Mirror.Topic(m.Topics[0])
+		return known && mt.State.Ended()
+	})
+}
+
+// Redeliveries returns the entries about one share group, one for each topic. finished is
+// ObservedGroup.Finished.
+func Redeliveries(id string, finished map[string]int64) (all []kctlmsg.MissingItem) {
+	for _, topic := range slices.Sorted(maps.Keys(finished)) {
+		m := kctlmsg.MissingItem{
+			Kind: kctlmsg.MissingJobs, Topics: []string{topic}, Groups: []string{id},
+			Advice: "let the group's consumers process the remaining records on the source",
+		}
+		switch n := finished[topic]; {
+		case n == 0:
+			continue
+		case n < 0:
+			m.Unknown = true
+			m.Text = fmt.Sprintf("already processed records of topic %s may be redelivered to share group %.200q in "+
+				"this cluster; the source does not report how many", topic, id)
+		default:
+			m.Count, m.BlocksCutover = n, true
+			m.Text = fmt.Sprintf("share group %.200q would receive about %s of topic %s again in this cluster",
+				id, humanize.Count(n, "already processed record"), topic)
+			m.Advice += ", or run the cutover with --yes"
+		}
+		all = append(all, m)
+	}
+	return all
+}

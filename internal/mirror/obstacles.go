@@ -1,0 +1,134 @@
+package mirror
+
+import (
+	"slices"
+
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// Obstacle is a reason why a mirror has not caught up. kctl's text and exit status, the console and
+// the metrics all go by Obstacles, so a new reason needs only a line there.
+type Obstacle struct {
+	Reason string
+	Notes  []kctlmsg.MirrorNote // the details, if any
+	// Advice is what the operator must do. It is empty if waiting may help.
+	Advice string
+	// FromLastPoll says that the last poll of the source has shown the obstacle, which may be gone since.
+	FromLastPoll bool
+}
+
+// Obstacles lists what keeps a mirror from being at most maxLag records behind its source, first
+// those that need the operator. A mirror without any has caught up, or has ended.
+func Obstacles(m kctlmsg.Mirror, maxLag int64) (all []Obstacle) {
+	add := func(applies bool, o Obstacle) {
+		if applies {
+			all = append(all, o)
+		}
+	}
+	runs, uncopied := !HasEnded(m.State), m.NotMirrored()
+	add(len(uncopied) > 0, Obstacle{
+		Reason: "the mirror is not copying all topics that match its filters", Notes: uncopied, FromLastPoll: true,
+		Advice: "fix the cause, or add those topics to the mirror's " + TopicsExclude,
+	})
+	add(runs && len(uncopied)+len(m.Topics) == 0, Obstacle{
+		Reason: "the mirror has no topics", FromLastPoll: m.State != kctlmsg.StatePaused,
+		Advice: "check the mirror's " + TopicsInclude + ", and that the mirror's user has Describe on the source topics",
+	})
+	if topic, ok := firstTopicIn(m, kctlmsg.StateFailed); ok {
+		all = append(all, FailedTopicObstacle(m.Name, topic))
+	}
+	topic, paused := firstTopicIn(m, kctlmsg.StatePaused)
+	add(paused, Obstacle{
+		Reason: "mirroring of " + topic + " is paused",
+		Advice: "run " + humanize.Command("`kctl mirror resume %s`", m.Name) + " to continue",
+	})
+	if !runs {
+		return all
+	}
+	add(m.OutdatedTopics > 0, Obstacle{
+		Reason: "the source has newer records in " + humanize.Count(m.OutdatedTopics, "stopped topic"),
+		Advice: "to copy these topics again (for example, after a failover drill), delete them from this cluster " +
+			"and run `kctl mirror resume " + humanize.ShellQuote(m.Name) + "`; to keep them unchanged, add them to " +
+			"the mirror's " + TopicsExclude,
+	})
+	older := missingOldestOffsets(m)
+	add(older > maxLag, Obstacle{
+		Reason: "this cluster is missing " + humanize.Count(older, "older record") + " that the source still has",
+		Advice: "run " + humanize.Command("`kctl mirror recover %s`", m.Name) + " to empty the affected partitions " +
+			"in this cluster and copy them again",
+	})
+	add(m.State == kctlmsg.StateStopping && !m.IsMirroring(), Obstacle{Reason: "the topics are not writable yet"})
+	add(m.SourceError != "", Obstacle{Reason: "the source is not responding"})
+	all = append(all, LagObstacles(m.MirrorLag, maxLag)...)
+	add(m.SourceError == "" && m.PolledMs < 0, Obstacle{Reason: "the source's topics are not known yet"})
+	denied := slices.ContainsFunc(m.MissingPermissions, func(n kctlmsg.MirrorNote) bool {
+		return n.Kind == kctlmsg.NoteDeniedGroups
+	})
+	add(denied, Obstacle{Reason: "the mirror's user does not have Describe on groups in the source cluster, so group " +
+		"offsets are not copied"})
+	add(m.OffsetsDue, Obstacle{Reason: "group offsets have not been copied yet"})
+	add(m.Stale, Obstacle{Reason: "the source's topics and offsets are being refreshed"})
+	return all
+}
+
+// missingOldestOffsets returns the part of the lag that lies below the copy's start; see Progress.MissingOldest.
+func missingOldestOffsets(m kctlmsg.Mirror) (offsets int64) {
+	for _, t := range m.Topics {
+		for _, p := range t.Partitions {
+			if p.Error != "" {
+				offsets += max(0, p.LagRecords-max(0, p.SourceEnd-p.HighWatermark))
+			}
+		}
+	}
+	return offsets
+}
+
+// LagObstacles is the part of Obstacles that a single topic or partition has too.
+func LagObstacles(l kctlmsg.MirrorLag, maxLag int64) (all []Obstacle) {
+	if l.LagRecords < 0 || l.Last != nil {
+		all = append(all, Obstacle{Reason: "the lag is unknown"})
+	} else if l.LagRecords > maxLag {
+		all = append(all, Obstacle{Reason: "the mirror is behind by " + humanize.Count(l.LagRecords, "record")})
+	}
+	if n := l.UncheckedPartitions; n > 0 {
+		all = append(all, Obstacle{Reason: "the record keys of " + humanize.Count(n, "compacted partition") + " have " +
+			"not been compared with the source yet"})
+	}
+	return all
+}
+
+// FailedTopicObstacle is the obstacle of a topic that is FAILED.
+func FailedTopicObstacle(name, topic string) Obstacle {
+	return Obstacle{
+		Reason: "mirroring of " + topic + " has failed",
+		Advice: "run " + humanize.Command("`kctl mirror recover %s --dry-run`", name) + " to see the cause and which " +
+			"records a recovery would remove",
+	}
+}
+
+func firstTopicIn(m kctlmsg.Mirror, state string) (string, bool) {
+	i := slices.IndexFunc(m.Topics, func(t kctlmsg.MirrorTopic) bool { return t.State == state && !t.Deleted })
+	if i < 0 {
+		return "", false
+	}
+	return m.Topics[i].Name, true
+}
+
+// PercentCopied is 100 only without obstacles. It is -1 if the lag does not tell what is missing.
+func PercentCopied(l kctlmsg.MirrorLag, obstacles []Obstacle) float64 {
+	switch {
+	case len(obstacles) == 0:
+		return 100
+	case l.LagRecords <= 0 || l.Last != nil:
+		return -1
+	}
+	records := float64(max(0, l.Records))
+	return min(99, 100*records/(records+float64(l.LagRecords)))
+}
+
+// HasEnded reports whether a mirror or topic in the given state no longer copies from its source,
+// as after a cut-over or a failover.
+func HasEnded(state string) bool {
+	return state == kctlmsg.StateStopped || state == kctlmsg.StateReturning || state == kctlmsg.StateReturned
+}

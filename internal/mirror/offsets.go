@@ -1,0 +1,144 @@
+package mirror
+
+import (
+	"github.com/karstlog/karst/internal/util/humanize"
+)
+
+// Records keep their offsets in the copy, so a group's committed offset needs no translation. What
+// has to be decided is whether it may replace the offset that the group has here.
+//
+// An offset that a mirror has written follows the source's, also backwards. An offset that a client
+// has committed here belongs to a consumer that has already moved to this cluster. It is replaced
+// only if the source's offset is higher or has changed since the last copy. But an offset from
+// before the mirror adopted the topic is stale, because the group has gone on at the source, whose
+// offset therefore replaces it even if that is lower. The caller writes nothing at all while the
+// group has members here, or once the topic's copy has ended.
+
+// Position is a group's committed offset in one partition, with what was committed along with it.
+type Position struct {
+	Offset      int64
+	LeaderEpoch int32 // the epoch of the record before Offset; -1 if unknown
+	Metadata    string
+}
+
+// SourceOffset is a group's position at the source.
+type SourceOffset struct {
+	Position
+	// Changed says that the position has changed at the source since the local group coordinator last
+	// decided whether to copy it.
+	Changed bool
+}
+
+// Next returns s updated with a position that was just read from the source.
+func (s SourceOffset) Next(read Position) SourceOffset {
+	return SourceOffset{Position: read, Changed: s.Changed || read != s.Position}
+}
+
+// LocalOffset is a group's position in this cluster.
+type LocalOffset struct {
+	Position
+	Exists       bool
+	Copied       bool // the mirror wrote the offset, not a client
+	NeedsRenewal bool // half of the offset's retention time has passed, so a copied one is renewed
+	// Stale says that the offset is from before the mirror adopted the topic, or refers to
+	// records that a recovery has given up.
+	Stale   bool
+	Unread  bool // as in OffsetHistory
+	Rewound bool // the log was truncated during this copy, so a copied offset may be past its end
+}
+
+// CommittedLocally reports whether a client has committed the offset here, in the copy as it is now.
+func (l LocalOffset) CommittedLocally() bool { return l.Exists && !l.Copied && !l.Stale && !l.Unread }
+
+// OffsetHistory is what a coordinator knows about who wrote an offset.
+type OffsetHistory struct {
+	WrittenMillis int64
+	AdoptedMillis int64 // when the mirror adopted the topic; 0 if it did not
+	ByMirror      bool  // it has the mark of a mirror, perhaps an earlier one, or of a restore
+	// Unread stands in for the mark in a share group, which stores none: no consumer has read here
+	// since a mirror or a user set the start offset.
+	Unread          bool
+	CopiedBefore    bool // this mirror is known to have copied the group's offsets in the topic
+	PastLostRecords bool // the client had read records that a recovery has given up
+}
+
+// Classify returns the local offset with this history at a position. The times come from the clocks of
+// two brokers, so they do not decide about an offset that the mirror is known to have copied.
+func (h OffsetHistory) Classify(p Position) LocalOffset {
+	adopted := h.AdoptedMillis != 0
+	older := adopted && h.WrittenMillis < h.AdoptedMillis
+	copied := h.ByMirror && !older || (h.ByMirror || h.Unread) && h.CopiedBefore
+	return LocalOffset{
+		Position: p, Exists: true, Copied: copied, Unread: h.Unread,
+		Stale: !copied && (older || adopted && h.Unread || h.PastLostRecords),
+	}
+}
+
+// OffsetRange describes the local partition to which a group's offset refers.
+type OffsetRange struct {
+	Start, HighWatermark int64
+	LeaderEpoch          int32
+}
+
+// MayWrite reports whether DecideOffset could decide to commit the source's offset. If not, the
+// caller need not ask the partition's leader for an OffsetRange.
+func MayWrite(source SourceOffset, local LocalOffset) bool {
+	switch {
+	case !local.Exists, local.Stale:
+		return true
+	case local.Copied:
+		return local.Position != source.Position || local.NeedsRenewal || local.Rewound
+	}
+	return source.Offset > local.Offset || source.Changed && source.Position != local.Position
+}
+
+// WouldLosePosition reports whether a group would skip or repeat records if the source's offset were never
+// copied. It is false once the group has committed here, because the group then chose its position.
+func WouldLosePosition(source SourceOffset, local LocalOffset) bool {
+	return !local.Exists || (local.Copied || local.Stale) && local.Offset != source.Offset
+}
+
+// WouldSkipRecords reports whether a group without members would skip records that it has not read at the
+// source, because a client has moved it further here. That client may have been a test, or a
+// consumer that has moved. Only the user knows, so a cut-over waits and verify reports it. source
+// is the zero value if the group has offsets at the source only in other partitions of the topic.
+func WouldSkipRecords(source SourceOffset, local LocalOffset) bool {
+	return !MayWrite(source, local) && local.Offset > source.Offset
+}
+
+// SkipAdvice says what to do about a group that WouldSkipRecords.
+func SkipAdvice(group, topic string, share bool) string {
+	noun := "group"
+	if share {
+		noun = "share-group"
+	}
+	command := humanize.Command("`kctl "+noun+" delete-offsets %s --topic %s --yes`", group, humanize.ShellQuote(topic))
+	return "if a test committed these offsets, you must run " + command + " against this cluster, or the group " +
+		"will skip records. If the group's consumers have moved to this cluster, either start them or delete the " +
+		"group's offsets from the source"
+}
+
+// DecideOffset returns the position to commit, if any.
+func DecideOffset(source SourceOffset, local LocalOffset, log OffsetRange) (_ Position, write bool) {
+	p := log.clampPosition(source.Position)
+	switch {
+	case !MayWrite(source, local):
+		return p, false
+	case !local.Exists, local.Stale, local.Copied && local.NeedsRenewal:
+		return p, true
+	case local.Copied, source.Changed:
+		return p, p != local.Position
+	}
+	return p, p.Offset > local.Offset
+}
+
+// clampPosition adapts a position to the local log. It caps the offset at the high watermark,
+// because a consumer beyond the end of the log would be reset. It drops a leader epoch that the log
+// cannot confirm, because a client would wait for a leader with that epoch, or report a truncation.
+func (l OffsetRange) clampPosition(p Position) Position {
+	if p.Offset > l.HighWatermark || p.Offset <= l.Start || p.LeaderEpoch > l.LeaderEpoch {
+		p.LeaderEpoch = -1
+	}
+	p.Offset = min(p.Offset, l.HighWatermark)
+	return p
+}

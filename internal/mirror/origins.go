@@ -1,0 +1,165 @@
+package mirror
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/security/acl"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// A mirror cannot tell from its source's state alone why the source lacks a topic, a group or a
+// rule that this cluster has: it may never have been copied there, or it may have been removed
+// there while that site was live. Nor can it tell which of the source's things are only copies of
+// this cluster's. So each cluster remembers what it has copied from which other cluster, also after
+// the mirror is deleted, and a mirror asks its source what that has copied from here. What the
+// source does not report is unknown, and is never removed.
+
+// Origins is what one cluster has copied from another.
+type Origins struct {
+	// Known is false if the cluster did not answer: it is Apache Kafka, or the mirror's user lacks
+	// Describe on it.
+	Known   bool
+	Topics  []kctlmsg.OriginTopic // sorted by name
+	Rules   []OriginRule
+	Version uint64 // rises with each change of a running mirror
+	// These are as in kctlmsg.Origins.
+	Restored bool
+	Filters  []map[string]string
+}
+
+// OriginRule is an ACL or a quota that was copied. It may have been removed since.
+type OriginRule struct {
+	metadata.SecurityRecord
+	Running bool // the copy of the rule still follows its source
+}
+
+// OriginsOf returns what the cluster's mirrors, deleted ones included, have copied from a source.
+func OriginsOf(im *metadata.Image, sourceID string) Origins {
+	o, topics := Origins{Known: true}, map[string]kctlmsg.OriginTopic{}
+	past := metadata.MirrorsOf(im).History(sourceID)
+	addTopic := func(t *metadata.MirrorTopic) {
+		_, exists := im.TopicByID(t.ID)
+		if !topics[t.Name].Running {
+			topics[t.Name] = kctlmsg.OriginTopic{
+				Name: t.Name, ID: t.ID.String(), SourceID: t.SourceID.String(), Running: !t.State.Ended(),
+				Deleted: !exists, Groups: t.Groups, Ends: copiedTo(t), Settings: endedSettings(im, past, t),
+			}
+		}
+	}
+	for i := range past.Topics {
+		addTopic(&past.Topics[i])
+	}
+	for _, r := range past.Managed {
+		o.Rules = append(o.Rules, OriginRule{SecurityRecord: r})
+	}
+	for m := range metadata.MirrorsOf(im).All() {
+		if m.SourceID != sourceID {
+			continue
+		}
+		for t := range m.Topics() {
+			addTopic(t)
+		}
+		for _, r := range m.Managed {
+			a, _ := r.(metadata.ACL) // a quota is never cut over
+			o.Rules = append(o.Rules, OriginRule{r, !m.State.Ended() && !isCutOver(m, acl.Binding(a))})
+		}
+		if !m.State.Ended() {
+			o.Version = max(o.Version, m.Version)
+		}
+	}
+	o.Topics = slices.SortedFunc(maps.Values(topics), func(a, b kctlmsg.OriginTopic) int {
+		return strings.Compare(a.Name, b.Name)
+	})
+	return o
+}
+
+// Topic finds the entry for a topic that was copied.
+func (o Origins) Topic(name string) (kctlmsg.OriginTopic, bool) {
+	i, ok := slices.BinarySearchFunc(o.Topics, name, func(t kctlmsg.OriginTopic, name string) int {
+		return strings.Compare(t.Name, name)
+	})
+	if !ok {
+		return kctlmsg.OriginTopic{}, false
+	}
+	return o.Topics[i], true
+}
+
+// RunningTopics returns the names of the topics that are still being copied.
+func (o Origins) RunningTopics() map[string]bool {
+	names := map[string]bool{}
+	for _, t := range o.Topics {
+		if t.Running {
+			names[t.Name] = true
+		}
+	}
+	return names
+}
+
+// Encode returns the origins as kctlmsg.MirrorOrigins reports them.
+func (o Origins) Encode() kctlmsg.Origins {
+	resp := kctlmsg.Origins{Topics: o.Topics, Version: o.Version, Restored: o.Restored, Filters: o.Filters}
+	for _, r := range o.Rules {
+		resp.Rules = append(resp.Rules, r.Encode())
+	}
+	return resp
+}
+
+// Encode returns the rule as a private request or answer carries it.
+func (r OriginRule) Encode() kctlmsg.OriginRule {
+	put := metadata.AlterSecurity{Put: []metadata.SecurityRecord{r.SecurityRecord}}
+	return kctlmsg.OriginRule{Rule: metadata.Encode([]metadata.Command{put}), Running: r.Running}
+}
+
+// DecodeOrigins is the reverse of Origins.Encode. It leaves out what is no ACL or quota of this
+// release, because this cluster can have no such rule.
+func DecodeOrigins(resp kctlmsg.Origins) Origins {
+	o := Origins{Known: true, Topics: resp.Topics, Version: resp.Version}
+	o.Restored, o.Filters = resp.Restored, resp.Filters
+	for _, r := range resp.Rules {
+		commands, err := metadata.Decode(r.Rule)
+		if err != nil || len(commands) != 1 {
+			continue
+		}
+		alter, _ := commands[0].(metadata.AlterSecurity)
+		for _, record := range alter.Put {
+			switch record.(type) {
+			case metadata.ACL, metadata.Quota:
+				o.Rules = append(o.Rules, OriginRule{record, r.Running})
+			}
+		}
+	}
+	return o
+}
+
+// pastAfterDeletion returns what must be remembered of the source once the mirror is deleted.
+func (t Target) pastAfterDeletion() *metadata.MirrorHistory {
+	past := metadata.MirrorsOf(t.Image).History(t.Mirror.SourceID)
+	own := map[metadata.SecurityRecord]bool{}
+	for _, r := range t.Mirror.Managed {
+		own[r] = true
+	}
+	others := slices.DeleteFunc(slices.Clone(past.Managed), func(r metadata.SecurityRecord) bool { return own[r] })
+	past.Managed = append(others, t.Mirror.Managed...)
+	past.Topics = slices.DeleteFunc(slices.Clone(past.Topics), func(old metadata.MirrorTopic) bool {
+		_, newer := t.Mirror.Topic(old.Name)
+		return newer
+	})
+	for mt := range t.Mirror.Topics() {
+		if mt.State.Ended() { // otherwise the copy was given up, and no client has used it
+			noted := recordedSettings(metadata.MirrorsOf(t.Image).History(past.SourceID), mt)
+			past.Topics = append(past.Topics, pastTopic(mt, noted))
+		}
+	}
+	slices.SortFunc(past.Topics, func(a, b metadata.MirrorTopic) int { return strings.Compare(a.Name, b.Name) })
+	return &past
+}
+
+func pastTopic(mt *metadata.MirrorTopic, settings []metadata.PendingSetting) metadata.MirrorTopic {
+	return metadata.MirrorTopic{
+		Name: mt.Name, ID: mt.ID, SourceID: mt.SourceID, State: metadata.MirrorStopped, Groups: mt.Groups,
+		Ends: mt.Ends, Partitions: mt.Partitions, EndedMillis: mt.EndedMillis, Pending: settings,
+	}
+}

@@ -1,0 +1,137 @@
+package mirror
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/security/acl"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// A main site that was restored from a backup has a new cluster id, under which its standby has no
+// origins. But it has its old topic ids, after any number of restores, so the standby recognises it
+// by those and nothing more is stored. Only a restored cluster may ask in this way, because every
+// copy has its source's topic id too.
+//
+// A backup is older than what the standby has copied. A rule that only the standby has was granted
+// since, and is copied. One that only the backup has was revoked since, at either site, and goes if
+// the standby's mirror would have copied it.
+
+func wasRestored(im *metadata.Image) bool {
+	r := metadata.RestoreOf(im)
+	return r != nil && r.GroupsMillis != 0
+}
+
+// OriginsRequest returns the question with which this cluster asks a source for its origins.
+func OriginsRequest(im *metadata.Image) kctlmsg.OriginsRequest {
+	q := kctlmsg.OriginsRequest{ClusterID: im.ClusterID().String()}
+	if wasRestored(im) {
+		for t := range im.Topics() {
+			if _, mt, mirrored := metadata.MirrorsOf(im).ForTopic(t); !mirrored || mt.Adopted.Millis != 0 {
+				q.RestoredTopics = append(q.RestoredTopics, t.ID.String())
+			}
+		}
+	}
+	return q
+}
+
+// OriginsForRequest answers a cluster's question. Until topics are copied from a restored cluster itself,
+// it gets the ended copies from those that it replaces.
+func OriginsForRequest(im *metadata.Image, q kctlmsg.OriginsRequest) Origins {
+	o := OriginsOf(im, q.ClusterID)
+	if len(o.Topics) > 0 || len(q.RestoredTopics) == 0 {
+		return o
+	}
+	ids := sortedNames(q.RestoredTopics)
+	isRestored := func(id string) bool { _, found := slices.BinarySearch(ids, id); return found }
+	replaced := replacedClusters(im, isRestored)
+	for _, id := range replaced {
+		earlier := OriginsOf(im, id)
+		o.Rules = append(o.Rules, slices.DeleteFunc(earlier.Rules, func(r OriginRule) bool { return r.Running })...)
+		o.Topics = append(o.Topics, slices.DeleteFunc(earlier.Topics, func(t kctlmsg.OriginTopic) bool {
+			_, hasNewer := o.Topic(t.Name)
+			return hasNewer || t.Running || !isRestored(t.SourceID)
+		})...)
+		slices.SortFunc(o.Topics, func(a, b kctlmsg.OriginTopic) int { return cmp.Compare(a.Name, b.Name) })
+	}
+	for m := range metadata.MirrorsOf(im).All() {
+		if m.State.Ended() && slices.Contains(replaced, m.SourceID) {
+			filters := maps.Clone(m.Settings)
+			maps.DeleteFunc(filters, func(name, _ string) bool { _, is := filterDefaults[name]; return !is })
+			o.Filters = append(o.Filters, filters)
+		}
+	}
+	o.Restored = len(replaced) > 0
+	return o
+}
+
+// replacedClusters returns the sources of the ended copies of restored topics, the latest first.
+func replacedClusters(im *metadata.Image, isRestored func(topicID string) bool) []string {
+	ended := map[string]int64{}
+	add := func(source string, t *metadata.MirrorTopic) {
+		if t.State.Ended() && isRestored(t.SourceID.String()) {
+			ended[source] = max(ended[source], t.EndedMillis)
+		}
+	}
+	for past := range metadata.MirrorsOf(im).Histories() {
+		for i := range past.Topics {
+			add(past.SourceID, &past.Topics[i])
+		}
+	}
+	for m := range metadata.MirrorsOf(im).All() {
+		for t := range m.Topics() {
+			add(m.SourceID, t)
+		}
+	}
+	return slices.SortedFunc(maps.Keys(ended), func(a, b string) int {
+		return cmp.Or(cmp.Compare(ended[b], ended[a]), cmp.Compare(a, b))
+	})
+}
+
+// restoredRules returns this cluster's rules of one kind that the source's mirrors would have
+// copied from the cluster that it replaces. If they have copied none of the kind, they may have
+// lacked the permission. A Deny is left out, because a wrong guess about it would open the cluster.
+func (p *accessPlanner) restoredRules(k ruleKind) (rules []metadata.SecurityRecord) {
+	o := p.source.Origins
+	if !slices.ContainsFunc(o.Rules, func(r OriginRule) bool { return k.matches(r.SecurityRecord) }) {
+		return nil
+	}
+	var scope AccessScope
+	for _, t := range o.Topics {
+		scope.Groups = append(scope.Groups, t.Groups...)
+	}
+	for _, filters := range o.Filters {
+		if _, err := ParseSettings(filters); err != nil {
+			continue // they are those of a later release
+		}
+		filter := newRuleFilter(&metadata.Mirror{Settings: filters}, scope)
+		for _, r := range localRules(p.here, kctlmsg.CompareRequest{ACLsKnown: true, QuotasKnown: filter.allQuotas}) {
+			if a, ok := r.(metadata.ACL); !ok || !isDeny(a) && filter.inScope(acl.Binding(a)) {
+				rules = append(rules, r)
+			}
+		}
+	}
+	return rules
+}
+
+// warnOfRestoredTopics names the topics of which the source knows nothing when a restored cluster
+// returns. A standby forgets a topic that both sites have deleted before the failover.
+func (d *differ) warnOfRestoredTopics() {
+	knowsThisCluster := len(d.Origins.Topics) > 0 && !d.Origins.Restored
+	if len(d.Adopted) == 0 || !wasRestored(d.View.Image) || knowsThisCluster {
+		return
+	}
+	for t := range d.View.Image.Topics() {
+		_, listed := FindTopic(d.Source, t.Name)
+		_, copied := d.mirrorTopicAtSource(t)
+		if !listed && !copied && d.Settings.Selects(t.Name) && !metadata.IngestOf(t).SourceOwnsLog() {
+			text := fmt.Sprintf("topic %s exists in this restored cluster, but not on the source; if it was deleted "+
+				"after the backup, run `kctl topic delete %[1]s` against this cluster", humanize.ShellQuote(t.Name))
+			d.Skipped = append(d.Skipped, kctlmsg.MirrorNote{Kind: kctlmsg.NoteWarning, Topic: t.Name, Text: text})
+		}
+	}
+}

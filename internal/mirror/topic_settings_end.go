@@ -1,0 +1,126 @@
+package mirror
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// At the end of a copy, the inherited values that equal this cluster's defaults go, so that the
+// topic follows those like any other. Guards stay, since only a user may give up their records. The
+// cluster notes what is left. Only that note tells a return which settings users have changed here
+// since, and which never arrived.
+
+// withEndOfSettings adds that to the change c, which ends the copies of the topics in c.Put. A
+// cut-over also applies the pending settings, unless the user keeps the records.
+func (t Target) withEndOfSettings(c metadata.AlterMirror, cutover bool) metadata.AlterMirror {
+	var noted []metadata.MirrorTopic
+	for _, ended := range c.Put {
+		mt, _ := t.Mirror.Topic(ended.Name)
+		if t.isDeletedLocally(mt) {
+			continue
+		}
+		settings := storedSettings(t.Image, mt.Name)
+		if cutover && mt.Deletions != metadata.DeleteNothing {
+			for _, p := range mt.Pending {
+				settings[p.Name] = p.Value
+			}
+		}
+		if t.Defaults != nil {
+			settings = t.Defaults.WithoutRedundantDefaults(settings)
+		}
+		c.With = append(c.With, settingsChange(t.Image, mt.Name, settings)...)
+		note := pastTopic(&ended, []metadata.PendingSetting{{}})
+		for _, name := range slices.Sorted(maps.Keys(settings)) {
+			if config.ParseStored(settings[name]).Origin != config.OriginInherited {
+				note.Pending = append(note.Pending, metadata.PendingSetting{Name: name, Value: settings[name]})
+			}
+		}
+		noted = append(noted, note)
+	}
+	if len(noted) > 0 {
+		past := metadata.MirrorsOf(t.Image).History(t.Mirror.SourceID)
+		noted = append(noted, past.Topics...)
+		slices.SortStableFunc(noted, func(a, b metadata.MirrorTopic) int { return strings.Compare(a.Name, b.Name) })
+		past.Topics = slices.CompactFunc(noted, func(a, b metadata.MirrorTopic) bool { return a.Name == b.Name })
+		c.History = &past
+	}
+	return c
+}
+
+// recordedSettings returns the settings that were noted at the end of a copy, after an empty entry.
+// That tells a topic without settings from a copy that ended under 0.4.0, which noted nothing.
+func recordedSettings(past metadata.MirrorHistory, t *metadata.MirrorTopic) []metadata.PendingSetting {
+	i, found := slices.BinarySearchFunc(past.Topics, t.Name, func(p metadata.MirrorTopic, name string) int {
+		return strings.Compare(p.Name, name)
+	})
+	if !found || past.Topics[i].EndedMillis != t.EndedMillis {
+		return nil
+	}
+	return past.Topics[i].Pending
+}
+
+// endedSettings is recordedSettings as the origins report them: without those that a user has set
+// since, even to the same value.
+func endedSettings(im *metadata.Image, past metadata.MirrorHistory, t *metadata.MirrorTopic) *kctlmsg.EndedSettings {
+	settings := recordedSettings(past, t)
+	if len(settings) == 0 {
+		return nil
+	}
+	ended := &kctlmsg.EndedSettings{Stored: map[string]string{}, FailedOver: len(t.Ends) == 0}
+	for _, s := range settings[1:] {
+		if now, set := im.Configs(topicResource(t.Name))[s.Name]; !set || now == s.Value {
+			ended.Stored[s.Name] = s.Value
+		}
+	}
+	return ended
+}
+
+// noteKeptSettings names the settings that topics keep in place of their cancelled pending ones.
+func (t Target) noteKeptSettings(a *Action, topics []*metadata.MirrorTopic) {
+	for _, mt := range topics {
+		var kept, flags []string
+		for _, p := range mt.Pending {
+			value := config.ParseStored(p.Value)
+			if own, set := storedSettings(t.Image, mt.Name)[p.Name]; set {
+				kept = append(kept, p.Name+"="+config.ParseStored(own).Value)
+			} else {
+				kept = append(kept, "the default "+p.Name)
+			}
+			if value.Origin == config.OriginInherited && t.Defaults != nil && t.Defaults.TopicValueEquals(p.Name, p.Value) {
+				flags = append(flags, "--unset "+p.Name)
+			} else {
+				flags = append(flags, "-c "+p.Name+"="+humanize.ShellQuote(value.Value))
+			}
+		}
+		if len(kept) > 0 && !t.isDeletedLocally(mt) {
+			a.note(mt.Name, "topic %s keeps %s, because the source's newer settings would delete records; "+
+				"to apply the newer settings, run `kctl topic alter %[1]s %[3]s`",
+				humanize.ShellQuote(mt.Name), strings.Join(kept, " and "), strings.Join(flags, " "))
+		}
+	}
+}
+
+// noteGuards names the values that outlast a cut-over although they are there only to keep records.
+func (t Target) noteGuards(a *Action, topics []*metadata.MirrorTopic) {
+	for _, mt := range topics {
+		settings := storedSettings(t.Image, mt.Name)
+		for _, name := range slices.Sorted(maps.Keys(retainAll)) {
+			own := config.ParseStored(settings[name])
+			_, pending := findSetting(mt.Pending, name)
+			theirs, declined := findSetting(mt.Adopted.Declined, name)
+			lifted := declined && isRetentionLimit(name, theirs.Value) &&
+				settings[name] == storedAs(config.OriginInherited, retainAll[name])
+			if (own.Origin == config.OriginMirrorGuard || lifted) && !pending && t.settings.copiesSetting(name) {
+				a.note(mt.Name, "topic %s keeps %s=%s, which a mirror set automatically to retain records; to change "+
+					"it, run `kctl topic alter %[1]s -c %[2]s=VALUE` after the cutover",
+					humanize.ShellQuote(mt.Name), humanize.ShellQuote(name), own.Value)
+			}
+		}
+	}
+}

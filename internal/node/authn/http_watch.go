@@ -1,0 +1,60 @@
+package authn
+
+import (
+	"crypto/tls"
+	"errors"
+	"maps"
+	"time"
+
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/security/scram"
+	"github.com/karstlog/karst/protocol"
+)
+
+// HTTP has no re-authentication, so a stream ends when its credential would no longer log in. The
+// checks of this file run for every request in progress, once a second. They notice a change of the
+// settings instead of repeating the login, which is slow and may wait.
+
+var errPasswordChanged = errors.New("the password was changed")
+
+// WatchPassword returns a check that fails once a user's password is no longer the present one.
+func (ls *Listeners) WatchPassword(user string) protocol.RevocationCheck {
+	before := ls.passwordsOf(user)
+	return func() error {
+		if !maps.Equal(before, ls.passwordsOf(user)) {
+			return errPasswordChanged
+		}
+		return nil
+	}
+}
+
+// passwordsOf returns what CheckPassword compares with: the passwords of JAAS lines by their
+// listeners, or else the stored key.
+func (ls *Listeners) passwordsOf(user string) map[string]string {
+	all := map[string]string{}
+	for name, l := range ls.byName {
+		if password, listed := l.current.Load().users[user]; listed {
+			all[name] = password
+		}
+	}
+	for _, m := range []scram.Mechanism{scram.SHA512, scram.SHA256} {
+		if stored, ok := ls.o.Store.Credential(user, m); ok && len(all) == 0 {
+			all[""] = string(stored.StoredKey)
+		}
+	}
+	return all
+}
+
+// WatchCertificate returns a check that fails once CheckCertificate does.
+func (ls *Listeners) WatchCertificate(state *tls.ConnectionState) protocol.RevocationCheck {
+	l := ls.byName[config.HTTPListener]
+	settings, trusted := l.current.Load(), l.source.Current()
+	return func() error {
+		if l.current.Load() == settings && l.source.Current() == trusted &&
+			time.Now().Before(state.PeerCertificates[0].NotAfter) {
+			return trusted.Check(*state)
+		}
+		_, err := ls.CheckCertificate(state)
+		return err
+	}
+}

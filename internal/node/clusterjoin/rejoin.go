@@ -1,0 +1,169 @@
+package clusterjoin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/bootstrap"
+	"github.com/karstlog/karst/cluster/gossip"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/cluster/transport"
+	"github.com/karstlog/karst/internal/node/appliedindex"
+	"github.com/karstlog/karst/internal/util/timeutil"
+	"github.com/karstlog/karst/internal/util/uuid"
+)
+
+// A broker whose copy of the metadata log no longer counts keeps its id and its partitions, and
+// rejoins as a new Raft server, which is a nonvoter at first. It does so in three steps, and the
+// next start takes up what a crash has left:
+//
+//  1. Replace has the leader exchange the servers. The old one runs until then, so that several
+//     brokers that rejoin at once cannot destroy the majority. From then on the log is ErrServerReplaced.
+//  2. The node sets the log aside. From then on it is ErrLogMissing.
+//  3. Renew stores the new identity. From then on the broker joins like any other.
+
+// StaleLogError says why a broker's copy of the metadata log no longer counts.
+type StaleLogError string
+
+// A server with a ErrLogMissing or ErrLogOutdated log has forgotten votes and entries that others rely on.
+const (
+	ErrLogMissing     StaleLogError = "its metadata log is missing"
+	ErrServerReplaced StaleLogError = "it last ran with a different data directory"
+	ErrLogOutdated    StaleLogError = "its metadata log is an outdated copy"
+)
+
+func (s StaleLogError) Error() string { return string(s) }
+
+// ErrVoterNeeded means that the quorum would have no majority without this broker's ErrLogOutdated server.
+var ErrVoterNeeded = errors.New("too few of the other voters are running")
+
+// A broker that rejoins asks every rejoinInterval. It gives the others rejoinTimeout to start.
+const (
+	rejoinInterval = 200 * time.Millisecond
+	rejoinTimeout  = 15 * time.Second
+)
+
+// hadOutdatedLog reports whether the cluster knows more of this server's past than its disk did. The
+// server has caught up.
+func (m *Member) hadOutdatedLog(ctx context.Context, q *quorum.Quorum) bool {
+	me, registered := q.Image().Broker(m.Record().Node)
+	if !registered || me.RaftServer != q.ServerID() {
+		return false
+	}
+	// The other voters may commit a registration just as its broker is killed. But the log
+	// directories record each run before it registers.
+	if !slices.Contains(q.StateAtOpen().Incarnations, me.Incarnation) &&
+		!appliedindex.IsLastRun(m.o.FS, m.o.Config.LogDirs, me.Incarnation) {
+		return true
+	}
+	// Of a copy from the last run only a leader knows, to which that run has reported its progress.
+	id, _ := q.Leader()
+	leader, known := q.Image().Broker(id)
+	if g, heard := m.gossip.Find(int32(id)); !known || id == me.ID || heard && g.Incarnation != leader.Incarnation {
+		return false // the leader is starting too
+	}
+	applied := raftServers(m.describeQuorum(ctx, id).GetServers()).of(me.ID).GetLogEnd()
+	return uint64(applied) > q.StateAtOpen().LastIndex
+}
+
+// RunQuorum runs q. The removal that ReplaceRaftServer asks for is no error.
+func (m *Member) RunQuorum(ctx context.Context, q *quorum.Quorum) error {
+	err := q.Run(ctx)
+	if m.replacing.Load() && errors.As(err, new(*quorum.RemovedError)) {
+		return nil
+	}
+	return err
+}
+
+// ReplaceRaftServer has the leader exchange this broker's Raft server for that of a new directory id. It
+// changes nothing on the disk. Errors: ErrVoterNeeded, *quorum.RemovedError if the broker is no member
+// any more, and others that end the start.
+func (m *Member) ReplaceRaftServer(ctx context.Context, why StaleLogError, directory uuid.UUID) error {
+	r, began := m.Record(), time.Now()
+	request := bootstrap.JoinRequest{Directory: directory, Node: r.Node, Addr: m.addr, Admit: true}
+	for delay := time.Duration(0); timeutil.Sleep(ctx.Done(), delay); delay = rejoinInterval {
+		leader, servers := m.findLeader(ctx, 0)
+		late := time.Since(began) > rejoinTimeout
+		wait := "no leader of the metadata log responded; a majority of the voters must be running"
+		switch {
+		case why == ErrLogOutdated && !quorum.IsExcluded(m.quorum.Load()) && !m.hasMajorityWithoutSelf(servers):
+			wait = ErrVoterNeeded.Error()
+			if late {
+				m.replacing.Store(false)
+				return ErrVoterNeeded
+			}
+		case leader == metadata.NoBroker:
+			if late && len(m.seeds)+len(m.gossip.Members()) == 0 {
+				return errors.New("no other broker is known; restore raft/, or specify the other brokers with --join")
+			}
+		case servers.of(r.Node) == nil && !m.replacing.Load(): // a request may have been half done
+			return &quorum.RemovedError{Server: quorum.ServerID(r.Node, r.Directory)}
+		default:
+			m.replacing.Store(true)
+			var err error
+			if wait, err = m.askLeader(ctx, leader, request); wait == "" {
+				return err
+			}
+		}
+		m.o.OnWaiting(m.withUnreachablePeers(fmt.Sprintf("this broker must rejoin the cluster because %s, and is "+
+			"waiting: %s", why, wait)))
+	}
+	return ctx.Err()
+}
+
+// askLeader sends a join request. It returns a reason to ask again, a refusal, or neither.
+func (m *Member) askLeader(ctx context.Context, leader metadata.BrokerID, q bootstrap.JoinRequest) (string, error) {
+	// The leader may take this process for a restart of the other one, and so that one for dead.
+	if m.findRunning(ctx, func(g gossip.Member) bool { return g.Broker == int32(q.Node) }) != "" {
+		return "", errAlive(q.Node)
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*admissionTimeout)
+	defer cancel()
+	addr, _ := m.addrOf(leader)
+	a, err := peers{m}.Join(ctx, addr, q)
+	switch {
+	case err != nil:
+		return fmt.Sprintf("broker %d did not respond: %v", leader, err), nil
+	case a.Rejection != "":
+		return "", errAlive(q.Node)
+	}
+	return a.Wait, nil
+}
+
+func errAlive(id metadata.BrokerID) error {
+	return fmt.Errorf("another process is running as broker %d; stop that process, then restart this one", id)
+}
+
+// hasMajorityWithoutSelf reports whether a majority of the other voters run, which the removal of this broker's
+// server needs.
+func (m *Member) hasMajorityWithoutSelf(servers raftServers) bool {
+	voters, running := 0, 0
+	for _, s := range servers {
+		if s.GetVoter() && s.GetBroker() != int32(m.Record().Node) {
+			voters++
+			if m.quorum.Load().IsResponding(s.GetId()) {
+				running++
+			}
+		}
+	}
+	return running > voters/2
+}
+
+// SetDirectoryID gives this broker the identity that ReplaceRaftServer has asked for. The old Raft server has stopped,
+// and its files are set aside. The start goes on with ConfigureQuorum.
+func (m *Member) SetDirectoryID(directory uuid.UUID) error {
+	if err := m.bootstrapper.ReplaceDirectoryID(directory); err != nil {
+		return err
+	}
+	m.found.Directory, m.found.NeedsAdmission = directory, true
+	m.replacing.Store(false)
+	m.cause.Store(nil)
+	m.transport.ReopenListener(transport.RaftStream)
+	meta := m.gossip.Meta()
+	meta.Directory = directory
+	return m.gossip.SetMeta(meta)
+}

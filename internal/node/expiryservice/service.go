@@ -1,0 +1,248 @@
+// Package expiryservice runs package expiry on a broker: it exchanges defaults and clocks with the other
+// brokers, and stores what it has learnt.
+package expiryservice
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/karstlog/karst/cluster/expiry"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/internal/util/taskhealth"
+	"github.com/karstlog/karst/internal/util/timeutil"
+	"github.com/karstlog/karst/internal/util/vfs"
+	"github.com/karstlog/karst/protocol"
+)
+
+// The pause between two rounds of calls is shorter until the state is settled.
+const roundInterval, startupInterval = 2 * time.Second, 50 * time.Millisecond
+
+// Options configures a Service.
+type Options struct {
+	Self         metadata.Member
+	Static       map[string]string
+	FS           vfs.FS
+	Dir          string
+	LogDirs      []string
+	Wall, Uptime func() time.Time
+	Image        func() *metadata.Image
+	Cluster      func() expiry.Cluster
+	// Link must not send a call to a broker that does not know it.
+	Link wire.Caller
+	// Changed is called from Run after the settings in Defaults have changed. Reported is called after
+	// any change of Defaults, which includes a broker's restart with the same settings.
+	Changed, Reported func()
+	Failures          *taskhealth.Tracker
+	Logger            *slog.Logger
+}
+
+// Service is the broker's one clock for deletions, and its source of the other brokers' defaults.
+type Service struct {
+	o             Options
+	call, publish chan struct{} // capacity 1
+	ready         chan struct{} // closed once settled defaults are in force
+	defaults      atomic.Pointer[expiry.Defaults]
+	skewed        atomic.Pointer[map[metadata.BrokerID]time.Duration]
+	checked       atomic.Pointer[checkedWall]
+
+	mu      sync.Mutex
+	state   *expiry.State
+	brokers []*metadata.Broker // the registrations when the state last tracked the cluster
+	logged  []string           // the warnings that still hold
+}
+
+// checkedWall is the wall clock after the last round of calls.
+type checkedWall struct {
+	wall, mono time.Time
+	correct    bool
+}
+
+// Open reads what the broker's last run has stored.
+func Open(o Options) *Service {
+	s := &Service{o: o, call: make(chan struct{}, 1), publish: make(chan struct{}, 1), ready: make(chan struct{})}
+	s.state = expiry.New(o.Self, o.Static, s.load(), s.read())
+	s.endRound()
+	s.defaults.Store(new(s.state.Defaults()))
+	return s
+}
+
+// read drops the wall clock's monotonic part, which would hide its steps.
+func (s *Service) read() expiry.ClockReading {
+	return expiry.ClockReading{Wall: s.o.Wall().Round(0), Uptime: s.o.Uptime()}
+}
+
+// Now is expiry.State.Now.
+func (s *Service) Now() time.Time { return s.readClock((*expiry.State).Now) }
+
+// Cutoff is expiry.State.Cutoff.
+func (s *Service) Cutoff(term time.Duration) time.Time {
+	return s.readClock(func(state *expiry.State, now expiry.ClockReading) time.Time { return state.Cutoff(term, now) })
+}
+
+// Timestamp is expiry.State.Timestamp. It takes no lock while the wall clock is right.
+func (s *Service) Timestamp() time.Time {
+	if wall, c := s.o.Wall(), s.checked.Load(); c.correct && !c.hasStepped(wall) {
+		return wall
+	}
+	return s.readClock((*expiry.State).Timestamp)
+}
+
+func (c *checkedWall) hasStepped(wall time.Time) bool {
+	return (wall.Sub(c.wall) - time.Since(c.mono)).Abs() > expiry.MaxSkew
+}
+
+// readClock reads one of the state's clocks. After a step of the wall clock, it has the others asked at
+// once whether theirs have stepped too.
+func (s *Service) readClock(clock func(*expiry.State, expiry.ClockReading) time.Time) time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := s.read()
+	if s.checked.Load().hasStepped(now.Wall) {
+		timeutil.Wake(s.call)
+	}
+	return clock(s.state, now)
+}
+
+// Defaults returns the other brokers' defaults. It takes no lock.
+func (s *Service) Defaults() expiry.Defaults { return *s.defaults.Load() }
+
+// WrongClocks is expiry.State.WrongClocks after the last round of calls.
+func (s *Service) WrongClocks() map[metadata.BrokerID]time.Duration { return *s.skewed.Load() }
+
+// WaitReady returns when the state is settled, or ctx has ended.
+func (s *Service) WaitReady(ctx context.Context) {
+	select {
+	case <-s.ready:
+	case <-ctx.Done():
+	}
+}
+
+// Run calls the other brokers until ctx ends.
+func (s *Service) Run(ctx context.Context) error {
+	var g sync.WaitGroup
+	defer g.Wait()
+	save := make(chan struct{}, 1)
+	g.Go(func() { s.runSaves(ctx, save) })
+	g.Go(func() { s.runPublishing(ctx, save) })
+	for {
+		s.round(ctx)
+		interval := roundInterval
+		if s.Defaults().Incomplete {
+			interval = startupInterval
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-s.call:
+		case <-time.After(timeutil.UntilTick(time.Now(), interval)):
+		}
+	}
+}
+
+func (s *Service) round(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, expiry.CallTimeout)
+	defer cancel()
+	s.mu.Lock()
+	peers := s.track().Peers
+	s.mu.Unlock()
+	var calls sync.WaitGroup
+	for id := range peers {
+		calls.Go(func() {
+			var q expiry.Message
+			var sent expiry.ClockReading
+			s.update(func(now expiry.ClockReading) { q, sent = s.state.RequestFor(id, now), now })
+			if a, err := wire.ExchangeExpiry.Call(ctx, s.o.Link, id, encode(q)); err == nil {
+				s.update(func(now expiry.ClockReading) { s.state.HandleResponse(id, decode(a), sent, now) })
+			}
+		})
+	}
+	calls.Wait()
+	s.endRound()
+}
+
+func (s *Service) endRound() {
+	s.mu.Lock()
+	s.track()
+	now := s.read()
+	s.state.EndRound(now)
+	correct := s.state.Ready() && s.state.Timestamp(now).Equal(now.Wall)
+	s.checked.Store(&checkedWall{wall: now.Wall, mono: time.Now(), correct: correct})
+	s.skewed.Store(new(s.state.WrongClocks(s.o.Image())))
+	s.mu.Unlock()
+	before := s.logged
+	s.logged = warnings(s.Describe())
+	for _, w := range s.logged {
+		if !slices.Contains(before, w) {
+			s.o.Logger.Warn(w)
+		}
+	}
+}
+
+// track brings the state up to date with the cluster, and returns the cluster. The caller holds mu.
+func (s *Service) track() expiry.Cluster {
+	s.brokers = s.o.Image().Brokers() // read first, so that a concurrent change is tracked again
+	c := s.o.Cluster()
+	s.state.UpdateMembers(c)
+	timeutil.Wake(s.publish)
+	return c
+}
+
+// update calls f under the lock. It runs for every message, so it avoids work that grows with the
+// cluster: once the state is settled, it tracks the cluster only if a broker's registration has
+// changed. Other changes, such as the loss of the controller, are tracked twice in each round.
+func (s *Service) update(f func(expiry.ClockReading)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.state.Ready() || !slices.Equal(s.brokers, s.o.Image().Brokers()) {
+		s.track()
+	}
+	hash, settled := s.state.Hash(), s.state.Ready()
+	f(s.read())
+	if s.state.Hash() != hash || s.state.Ready() != settled {
+		timeutil.Wake(s.publish)
+	}
+}
+
+// runPublishing puts new defaults in force. It has a goroutine of its own, because that waits for
+// the replicas, and must not wait for a broker that does not answer.
+func (s *Service) runPublishing(ctx context.Context, save chan struct{}) {
+	markReady := sync.OnceFunc(func() { close(s.ready) })
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.publish:
+		}
+		s.mu.Lock()
+		d := s.state.Defaults()
+		s.mu.Unlock()
+		if before := s.Defaults(); !d.Equal(before) || !maps.Equal(d.Incarnations, before.Incarnations) {
+			s.defaults.Store(&d)
+			s.o.Reported()
+			if !d.Equal(before) {
+				s.o.Changed()
+			}
+		}
+		if !d.Incomplete {
+			markReady()
+		}
+		timeutil.Wake(save)
+	}
+}
+
+// PeerAPI answers the other brokers' calls.
+func (s *Service) PeerAPI() protocol.API {
+	return wire.ExchangeExpiry.Route(func(c *protocol.Call, q *wire.PbAgree) { wire.ExchangeExpiry.Reply(c, s.respond(q)) })
+}
+
+func (s *Service) respond(q *wire.PbAgree) *wire.PbAgree {
+	var a expiry.Message
+	s.update(func(now expiry.ClockReading) { a = s.state.HandleRequest(decode(q), now) })
+	return encode(a)
+}

@@ -1,0 +1,72 @@
+package expiryservice
+
+import (
+	"context"
+	"encoding/json"
+	"path/filepath"
+	"time"
+
+	"github.com/karstlog/karst/cluster/expiry"
+	"github.com/karstlog/karst/internal/util/taskhealth"
+	"github.com/karstlog/karst/internal/util/vfs"
+	"github.com/karstlog/karst/storage/files"
+)
+
+const (
+	// fileName holds the broker's last expiry.Message.
+	fileName = "agreement.json"
+	// saveInterval is how often the file is written if only the time has changed.
+	saveInterval = time.Minute
+)
+
+// load returns what the last run has stored. A run of Kafka or of an earlier release has stored
+// nothing, but its checkpoints show about when it ended.
+func (s *Service) load() expiry.Message {
+	var stored, guessed expiry.Message
+	b, found, err := vfs.ReadFile(s.o.FS, filepath.Join(s.o.Dir, fileName))
+	if found && err == nil {
+		err = json.Unmarshal(b, &stored)
+	}
+	switch {
+	case err != nil:
+		s.o.Logger.Warn("cannot read the time at which this broker last ran; assuming a long downtime, which "+
+			"briefly delays the deletion of expired data", "file", fileName, "err", err)
+		return expiry.Message{Steady: time.Unix(0, 0), Ran: time.Unix(0, 0)}
+	case found:
+		return stored
+	}
+	for _, dir := range s.o.LogDirs {
+		if f, err := s.o.FS.Stat(filepath.Join(dir, files.RecoveryPointFile)); err == nil && f.ModTime().After(guessed.Ran) {
+			guessed.Steady, guessed.Ran = f.ModTime().Round(0), f.ModTime().Round(0)
+		}
+	}
+	return guessed
+}
+
+// runSaves writes the file when wake finds it outdated, and once more when ctx ends.
+func (s *Service) runSaves(ctx context.Context, wake <-chan struct{}) {
+	var saved expiry.Message
+	for ended := false; !ended; {
+		select {
+		case <-ctx.Done():
+			ended = true
+		case <-wake:
+		}
+		s.mu.Lock()
+		m := s.state.StoredMessage(s.read())
+		s.mu.Unlock()
+		if !ended && m.Steady.Sub(saved.Steady).Abs() < saveInterval && m.Ran.Sub(saved.Ran).Abs() < saveInterval &&
+			m.Hash == saved.Hash {
+			continue
+		}
+		b, err := json.Marshal(m)
+		if err == nil {
+			err = vfs.WriteAtomic(s.o.FS, filepath.Join(s.o.Dir, fileName), b)
+		}
+		if err == nil {
+			saved = m
+		}
+		// A full disk has its own finding, and an older file only makes the next start more careful.
+		s.o.Failures.Report(taskhealth.Task{Kind: taskhealth.Checkpoints, Name: fileName}, files.IgnoreDiskFull(err))
+	}
+}

@@ -1,0 +1,186 @@
+package node
+
+import (
+	"cmp"
+	"errors"
+	"net/http"
+	"net/netip"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/console"
+	"github.com/karstlog/karst/internal/node/authn"
+	"github.com/karstlog/karst/internal/security/audit"
+	"github.com/karstlog/karst/internal/security/sasl"
+	"github.com/karstlog/karst/internal/security/sso"
+	"github.com/karstlog/karst/internal/util/timeutil"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/errorstats"
+)
+
+// failedAuthDelay slows down the guessing of passwords on the HTTP port.
+const failedAuthDelay = 100 * time.Millisecond
+
+var (
+	errPassword    = errors.New("wrong user or password")
+	errNoPasswords = errors.New("password authentication is disabled (karst.http.passwords)")
+)
+
+// httpAuthenticator implements console.Authenticator for a node. It accepts the credentials that the listeners
+// accept. Every kind of login ends in finishAuth, so each one reaches the audit log.
+type httpAuthenticator struct {
+	n *Node
+	// ownPort is false when another program mounts the handler in its own server. That server has
+	// then verified the client certificates, against authorities that the node does not know.
+	ownPort bool
+}
+
+// authAttempt is an HTTP login whose credentials have been checked.
+type authAttempt struct {
+	sasl.Identity // only the principal is set, unless the login used a token
+
+	mechanism string
+	session   bool                      // the login starts a session; otherwise every request logs in again
+	recheck   func(*http.Request) error // checks a session's credentials again; nil: they stay valid
+	// inFlightCheck returns the check of the credentials while a request is in progress; nil: none.
+	inFlightCheck func(*http.Request) protocol.RevocationCheck
+}
+
+// AuthenticateRequest is part of console.Authenticator. A header takes precedence over a certificate.
+func (h *httpAuthenticator) AuthenticateRequest(r *http.Request) (console.AuthInfo, error) {
+	if user, password, ok := r.BasicAuth(); ok {
+		return h.authByPassword(r, user, password, false)
+	}
+	if scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " "); strings.EqualFold(scheme, "Bearer") {
+		return h.authByToken(r, strings.TrimSpace(token))
+	}
+	if h.ownPort && r.TLS != nil && len(r.TLS.VerifiedChains) > 0 {
+		return h.authByCertificate(r)
+	}
+	return console.AuthInfo{}, console.ErrNoCredentials
+}
+
+// AuthenticatePassword is part of console.Authenticator.
+func (h *httpAuthenticator) AuthenticatePassword(r *http.Request, user, password string) (console.AuthInfo, error) {
+	return h.authByPassword(r, strings.Clone(user), strings.Clone(password), true) // a session must not hold the form
+}
+
+// AcceptsPasswords is part of console.Authenticator.
+func (h *httpAuthenticator) AcceptsPasswords() bool { return !h.n.o.Config.NoHTTPPasswords }
+
+// StartSignOn is part of console.Authenticator.
+func (h *httpAuthenticator) StartSignOn(r *http.Request, a sso.Attempt) (string, error) {
+	return h.n.authn.StartSignOn(r.Context(), a)
+}
+
+// FinishSignOn is part of console.Authenticator.
+func (h *httpAuthenticator) FinishSignOn(r *http.Request, a sso.Attempt, code string) (console.AuthInfo, error) {
+	who, err := h.n.authn.FinishSignOn(r.Context(), a, code)
+	return h.finishAuth(r, authAttempt{Identity: who, mechanism: "OIDC", session: true}, err)
+}
+
+// authByPassword logs a user in by password. It keeps the password and checks it at every request,
+// so that a changed password or a deleted user ends the session.
+func (h *httpAuthenticator) authByPassword(r *http.Request, user, password string, session bool) (console.AuthInfo, error) {
+	a := authAttempt{Principal: "User:" + user, mechanism: "PLAIN", session: session}
+	if !h.AcceptsPasswords() {
+		return h.finishAuth(r, a, errNoPasswords)
+	}
+	a.recheck = func(r *http.Request) error {
+		if !h.n.authn.CheckPassword(r.Context(), user, password) {
+			return errPassword
+		}
+		return nil
+	}
+	// The watch begins before the check, which may wait while the user is deleted. A session checks
+	// its password again for each request.
+	changed := h.n.authn.WatchPassword(user)
+	a.inFlightCheck = func(*http.Request) protocol.RevocationCheck {
+		if session {
+			return h.n.authn.WatchPassword(user)
+		}
+		return changed
+	}
+	return h.finishAuth(r, a, a.recheck(r))
+}
+
+func (h *httpAuthenticator) authByToken(r *http.Request, token string) (console.AuthInfo, error) {
+	who, err := h.n.authn.CheckToken(r.Context(), token)
+	expired := func() error {
+		if time.Now().After(who.Expires) {
+			return errors.New("the token has expired")
+		}
+		return nil
+	}
+	return h.finishAuth(r, authAttempt{
+		Identity: who, mechanism: "OAUTHBEARER", inFlightCheck: func(*http.Request) protocol.RevocationCheck { return expired },
+	}, err)
+}
+
+func (h *httpAuthenticator) authByCertificate(r *http.Request) (console.AuthInfo, error) {
+	principal, err := h.n.authn.CheckCertificate(r.TLS)
+	a := authAttempt{Principal: principal, mechanism: "SSL"}
+	a.inFlightCheck = func(r *http.Request) protocol.RevocationCheck { return h.n.authn.WatchCertificate(r.TLS) }
+	result, err := h.finishAuth(r, a, err)
+	result.SentByBrowser = true
+	return result, err
+}
+
+// finishAuth completes a login attempt: it checks for a revocation, writes the audit log, and
+// delays a failure.
+func (h *httpAuthenticator) finishAuth(r *http.Request, a authAttempt, failure error) (console.AuthInfo, error) {
+	var ended func() error
+	if failure == nil {
+		ended, failure = h.n.authn.CheckRevocation(authn.Credential{
+			Principal: a.Principal, Bearer: !a.Expires.IsZero(), Issued: a.Issued, Ended: a.Ended,
+		})
+	}
+	event := audit.Event{
+		Kind: audit.Authentication, Allowed: failure == nil, Principal: a.Principal, Host: remoteHost(r).String(),
+		Listener: config.HTTPListener, Mechanism: a.mechanism, Request: r.URL.Path, Detail: strings.Join(a.Groups, ", "),
+	}
+	if failure != nil {
+		event.Detail = failure.Error()
+		h.n.audit.Log(event)
+		h.n.errorStats.AddRejectedConn(errorstats.Caller{Principal: a.Principal, Host: remoteHost(r)}, errorstats.AuthFailed,
+			"HTTP: "+failure.Error())
+		h.n.authn.CountHTTPFailure(a.mechanism)
+		timeutil.Sleep(r.Context().Done(), failedAuthDelay)
+		return console.AuthInfo{}, failure
+	}
+	if a.session {
+		h.n.audit.Log(event)
+	} else { // a metrics scraper logs in with every request
+		h.n.audit.LogRecurring(event)
+	}
+	return console.AuthInfo{
+		Principal: a.Principal, Groups: a.Groups, Revoked: ended, Watch: h.watch(a, ended, event),
+		IsValid:   func(r *http.Request) bool { return ended() == nil && (a.recheck == nil || a.recheck(r) == nil) },
+		OnRevoked: func(end func(error)) func() { return h.n.server.WatchSession(ended, end) },
+	}, nil
+}
+
+// watch returns the Watch of a login. login is its line of the audit log.
+func (h *httpAuthenticator) watch(a authAttempt, revoked protocol.RevocationCheck, authEvent audit.Event) console.WatchFunc {
+	return func(r *http.Request, end func(error)) (stop func(error)) {
+		outdated := func() error { return nil }
+		if a.inFlightCheck != nil {
+			outdated = a.inFlightCheck(r)
+		}
+		unwatch := h.n.server.WatchSession(func() error { return cmp.Or(revoked(), outdated()) }, end)
+		return func(cause error) {
+			unwatch()
+			if cause != nil {
+				e := authEvent
+				e.Allowed, e.Request, e.Detail = false, r.URL.Path, "connection ended: "+cause.Error()
+				h.n.audit.Log(e)
+			}
+		}
+	}
+}
+
+func remoteHost(r *http.Request) netip.Addr {
+	from, _ := netip.ParseAddrPort(r.RemoteAddr) // the zero value matches only ACLs for every host
+	return from.Addr().Unmap()
+}

@@ -1,0 +1,100 @@
+package node
+
+import (
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+
+	"github.com/karstlog/karst/internal/util/preauth"
+	"github.com/karstlog/karst/protocol/errorstats"
+)
+
+// These functions count what the HTTP ports refuse before a login.
+
+// countEviction counts a connection that was closed to make room for other logins.
+func (n *Node) countEviction(port string, host netip.Addr) {
+	n.errorStats.AddRejectedConn(errorstats.Caller{Host: host}, errorstats.PreauthEvicted,
+		"listener "+port+": too many unauthenticated connections")
+}
+
+// countGateRejection counts a request that console.Gate refuses.
+func (n *Node) countGateRejection(r *http.Request, status int, reason string) {
+	switch {
+	case r.URL.Path == "/" || r.URL.Path == "": // a port check
+	case status == http.StatusServiceUnavailable: // the broker is starting, and says so itself
+	case status == http.StatusUnauthorized && r.Header.Get("Authorization") != "": // finishAuth has the cause
+	default:
+		n.errorStats.AddRejectedConn(errorstats.Caller{Host: remoteHost(r)}, errorstats.HTTPError(status), reason)
+	}
+}
+
+// limitUnauthenticated is lobby.Guard, and also counts the TLS handshakes that are refused. It leaves out the
+// peers that speak no TLS, and those that leave, as port checks and distrustful browsers do.
+func (n *Node) limitUnauthenticated(server *http.Server, tcp net.Listener, hasTLS bool) net.Listener {
+	guarded := n.preauth.ConfigureHTTP(server, tcp, hasTLS)
+	if !hasTLS {
+		return plainListener{guarded, n.countTLSOnPlain}
+	}
+	next := server.ConnState
+	server.ConnState = func(nc net.Conn, state http.ConnState) {
+		next(nc, state)
+		secure, ok := nc.(*tls.Conn)
+		if !ok || state != http.StateClosed {
+			return
+		}
+		err := secure.Handshake() // repeats the outcome
+		if err == nil || errors.Is(err, io.EOF) || errors.As(err, new(*net.OpError)) ||
+			errors.As(err, new(tls.RecordHeaderError)) {
+			return
+		}
+		n.errorStats.AddFailedHandshake(callerAt(nc), "HTTPS: "+err.Error())
+	}
+	return guarded
+}
+
+func callerAt(nc net.Conn) errorstats.Caller {
+	from, _ := netip.ParseAddrPort(nc.RemoteAddr().String()) // the zero value names no host
+	return errorstats.Caller{Host: from.Addr().Unmap()}
+}
+
+func (n *Node) countTLSOnPlain(nc net.Conn) {
+	n.errorStats.AddRejectedConn(callerAt(nc), errorstats.AuthFailed, "HTTPS: TLS is not enabled on this port")
+}
+
+// plainListener reports the peers that begin a TLS handshake on a port without TLS. net/http turns
+// them away without calling any hook.
+type plainListener struct {
+	net.Listener
+	onHandshake func(net.Conn)
+}
+
+func (l plainListener) Accept() (net.Conn, error) {
+	nc, err := l.Listener.Accept()
+	if c, ok := nc.(*preauth.Conn); ok {
+		return &plainConn{Conn: c, onHandshake: l.onHandshake}, nil
+	}
+	return nc, err
+}
+
+type plainConn struct {
+	*preauth.Conn
+	onHandshake func(net.Conn) // nil after the first bytes
+}
+
+// NetConn lets the lobby find its connection.
+func (c *plainConn) NetConn() net.Conn { return c.Conn }
+
+func (c *plainConn) Read(b []byte) (int, error) {
+	const handshakeRecord = 22
+	n, err := c.Conn.Read(b)
+	if n > 0 && c.onHandshake != nil {
+		if b[0] == handshakeRecord {
+			c.onHandshake(c)
+		}
+		c.onHandshake = nil
+	}
+	return n, err
+}

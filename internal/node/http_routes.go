@@ -1,0 +1,121 @@
+package node
+
+import (
+	"net/http"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/broker"
+	"github.com/karstlog/karst/internal/clusterview/exporter"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/console"
+	"github.com/karstlog/karst/internal/console/userconn"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/security/acl"
+	"github.com/karstlog/karst/internal/security/audit"
+)
+
+// startRelay starts the relay for the console's Kafka requests. It runs even without a console,
+// because the consoles of other brokers reach this broker through it.
+func (n *Node) startRelay(parts *components) {
+	o := userconn.Options{ID: n.id, Server: n.server, Image: n.set.Image}
+	o.RevokedAt = n.revokedAt
+	if n.member != nil {
+		o.Link = n.member.Transport()
+	}
+	n.relay = userconn.New(o)
+	parts.start("console requests", n.relay.Run, nil)
+	n.startRecordsAPI(parts)
+}
+
+// revokedAt returns the time of a principal's last revocation in the newest metadata.
+func (n *Node) revokedAt(principal string) int64 {
+	return metadata.AuthStateOf(n.quorum.Image()).RevokedAt(principal)
+}
+
+// portHandler serves the HTTP port: what Handler serves, the APIs, and the web console if it is on.
+func (n *Node) portHandler() http.Handler {
+	c, auth := n.o.Config, &httpAuthenticator{n: n, ownPort: true}
+	next := n.monitoringHandler(auth)
+	if !c.Console {
+		return n.withAPIs(auth, next)
+	}
+	o := console.PageOptions{Loopback: n.loopbackHTTP(), Records: c.ConsoleRecords, Write: c.ConsoleWrite}
+	o.Hosts = append([]string{c.HTTPAddr}, c.HTTPHosts...)
+	o.Backend = func() *console.Backend {
+		select {
+		case <-n.Ready():
+			return &console.Backend{
+				ID: n.ID(), Model: n.model, Relay: n.relay, Image: n.set.Image, Decide: n.authorizer.Decide, Audit: n.audit,
+				Memory: n.server.Memory().Console, Name: c.Cluster.Name, FencedFor: n.cluster.FencedFor,
+				RequestName: broker.RequestName, HTTP: n.budget.HTTP, AllowsAny: n.authorizer.AllowsAny,
+				Findings: n.findings, Events: n.history.Read,
+			}
+		default:
+			return nil
+		}
+	}
+	if n.httpRequiresAuth() {
+		o.Authenticator = auth
+	}
+	if c.SingleSignOn != nil {
+		o.SignOn, o.RedirectURL = true, c.SingleSignOn.RedirectURL
+	}
+	return n.withAPIs(auth, console.Pages(o, next))
+}
+
+// monitoringHandler serves the health checks, the metrics and the profiles.
+func (n *Node) monitoringHandler(auth *httpAuthenticator) http.Handler {
+	c := n.o.Config
+	o := console.Options{
+		Metrics: n.metricsHandler(), NotReady: n.notReadyReasons, Loopback: n.loopbackHTTP(), PublicMetrics: c.PublicMetrics,
+		Hosts: c.HTTPHosts, Critical: n.otherClusterWarnings, NoPasswords: c.NoHTTPPasswords,
+	}
+	o.BrokerHosts = func() []string { return n.httpHosts(c.HTTPAddr) }
+	if n.httpRequiresAuth() {
+		o.Authorize = auth.authorize
+	}
+	return console.Handler(o)
+}
+
+// authorize admits a request that logs in and has the given permission on the cluster.
+//
+// The metrics then leave out the topics and groups that a Deny hides from the user. Names that are
+// merely not allowed stay, as in Kafka's ListGroups and DescribeLogDirs, because scrapers have only
+// this one permission.
+func (h *httpAuthenticator) authorize(r *http.Request, op acl.Operation) (*http.Request, console.AuthInfo, int) {
+	n := h.n
+	select {
+	case <-n.Ready():
+	default:
+		return r, console.AuthInfo{}, http.StatusServiceUnavailable
+	}
+	caller, err := h.AuthenticateRequest(r)
+	if err != nil {
+		return r, caller, http.StatusUnauthorized
+	}
+	decide := func(op acl.Operation, t acl.ResourceType, name string) acl.Decision {
+		return n.authorizer.Decide(acl.Request{
+			Principal: caller.Principal, Groups: caller.Groups, Host: remoteHost(r), Operation: op, Type: t, Name: name,
+		})
+	}
+	if d := decide(op, acl.Cluster, acl.ClusterName); !d.Allowed {
+		n.audit.Log(audit.Event{
+			Kind: audit.Access, Principal: caller.Principal, Host: remoteHost(r).String(), Listener: config.HTTPListener,
+			Request: r.URL.Path, Operation: op.String(), ResourceType: acl.Cluster.String(), Resource: acl.ClusterName,
+			Rule: d.Rule(),
+		})
+		return r, caller, http.StatusForbidden
+	}
+	denied := func(t acl.ResourceType) func(string) bool {
+		return func(name string) bool {
+			d := decide(acl.Describe, t, name)
+			return !d.Allowed && d.Reason == acl.MatchingACL
+		}
+	}
+	clearance := health.AccessDescribe
+	if decide(acl.DescribeConfigs, acl.Cluster, acl.ClusterName).Allowed {
+		clearance = health.AccessDescribeConfigs
+	}
+	r = exporter.WithCollectors(r, n.findings.Collector(clearance), n.server.UserMetrics())
+	return exporter.WithHidden(r, exporter.Hidden{Topic: denied(acl.Topic), Group: denied(acl.Group)}), caller, http.StatusOK
+}

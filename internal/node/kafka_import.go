@@ -1,0 +1,25 @@
+package node
+
+import (
+	"context"
+
+	"github.com/karstlog/karst/internal/node/kafkaimport"
+)
+
+func (n *Node) importOptions() kafkaimport.Options {
+	return kafkaimport.Options{FS: n.o.FS, Config: n.o.Config, Static: n.o.Static, Self: n.id, Wall: n.o.Wall, Logger: n.log}
+}
+
+// finishImport completes an import from Kafka. It runs at every start, once the broker is
+// registered and before it gives out a producer id.
+func (n *Node) finishImport(ctx context.Context, parts *components, last kafkaimport.LastRun) error {
+	o := n.importOptions()
+	release, err := o.Finish(ctx, n.cluster, n.dirs, last)
+	if release {
+		parts.start("Kafka's transactions", func(ctx context.Context) error {
+			o.ReleaseTxns(ctx, n.quorum)
+			return nil
+		}, nil)
+	}
+	return err
+}

@@ -1,0 +1,19 @@
+package kctlapi
+
+import (
+	"context"
+
+	"github.com/karstlog/karst/internal/broker"
+	"github.com/karstlog/karst/internal/node/events"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// ListEventsAPI serves the history. It needs workers of its own, because without a quorum the others
+// can all be waiting for the metadata log.
+func (h *Handlers) ListEventsAPI(w *kctlmsg.Workers, history *events.Reader) protocol.API {
+	serve := func(ctx context.Context, c *protocol.Call, q kctlmsg.EventQuery) kctlmsg.Events {
+		return history.Read(ctx, q, h.o.Authorizer.Caller(c).DecideForReader)
+	}
+	return kctlmsg.ListEvents.QueueCall(w, kctlmsg.Events{Failure: broker.KctlFailure(kctlmsg.ErrBusy)}, serve)
+}

@@ -1,0 +1,256 @@
+// Package alertstate decides when findings begin and end, and which messages a person gets about them.
+//
+// The controller keeps a book of the open findings and of the messages that are not delivered yet.
+// The book is not in the metadata log. Instead, brokers exchange their whole state, and each stores
+// the newest book that it has seen:
+//
+//   - A new controller makes a claim that is higher than all it knows. It keeps the book once a
+//     majority of the voters has accepted the claim, and has shown it their copies.
+//   - Before each attempt to deliver, a majority must have the book with that message, and no other
+//     broker may be waiting for the receiver. So a successor knows every id that may have been sent.
+//   - A delivery is noted beside the book, so that a broker can still report it after a handover.
+//
+// If a controller reaches no majority in this way for some time, it goes on alone: a repeated
+// message is better than none. outage.go says what happens while there is no controller.
+package alertstate
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/internal/ops/health"
+)
+
+const (
+	majorityTimeout  = 15 * time.Second // with a majority that does not answer
+	exchangeInterval = 500 * time.Millisecond
+	// maxStep bounds the time between two examinations that counts, since nobody looked meanwhile.
+	maxStep = time.Minute
+	// maxIDs bounds the lists of delivered messages and of entered outages.
+	maxIDs = 64
+)
+
+// Options configures a Tracker.
+type Options struct {
+	Broker             int32
+	Cluster, ClusterID string
+	IDPrefix           string        // differs for each start of each broker; ids begin with it
+	Delay              time.Duration // karst.notify.after.ms
+	HasWebhook         bool
+	Backoff            func(failures int) time.Duration // after failed deliveries
+	Record             func(Change)
+}
+
+// View is what a broker knows about the cluster at one moment.
+type View struct {
+	Ready         bool // it has started, and is not stopping
+	IsController  bool
+	HasController bool
+	Voters        []int32 // of the metadata log
+	Incarnations  map[int32]string
+	// HandshakeError is the TLS error of its connections to another broker, if any.
+	HandshakeError string
+}
+
+// Status is what brokers send each other in an exchange, in both directions.
+type Status struct {
+	Broker                           int32
+	Ready, HasController, HasWebhook bool
+	Sending                          bool   // it waits for the receiver
+	State                            []byte // as it is stored
+}
+
+// ballot is a controller's claim to keep the book.
+type ballot struct {
+	Number uint64
+	Broker int32
+}
+
+func (c ballot) compare(d ballot) int {
+	return cmp.Or(cmp.Compare(c.Number, d.Number), cmp.Compare(c.Broker, d.Broker))
+}
+
+// state is what a broker stores. Later releases may only add fields.
+type state struct {
+	ClusterID string
+	Accepted  ballot // the highest that the broker has seen
+	Book      alertTable
+	Outage    *outage
+	Delivered []string // ids of messages, oldest first
+}
+
+// Tracker is one broker's part. Its owner calls Step about once a second, and after each other call.
+// It is not safe for concurrent use.
+type Tracker struct {
+	o     Options
+	state state
+	view  View
+	ids   int
+
+	ballot       ballot // its own; zero unless it is the controller
+	ownsTable    bool
+	unshared     bool // the others lack a change of the state
+	nextExchange time.Time
+	aloneSince   time.Time // no exchange has reached a majority since then
+
+	result   *health.Result // not yet entered
+	observed time.Time
+
+	lostSince time.Time // it has seen no controller since then
+	nextPoll  time.Time
+
+	sender sender
+}
+
+// New returns an empty Tracker.
+func New(o Options) *Tracker {
+	return &Tracker{o: o, state: state{ClusterID: o.ClusterID}, sender: sender{rejected: map[string]rejections{}}}
+}
+
+func (l *Tracker) newID() string {
+	l.ids++
+	return fmt.Sprintf("%s-%d", l.o.IDPrefix, l.ids)
+}
+
+// bumpRevision marks a change of the book that a successor must know. Other changes travel with the next
+// one, so that a cluster in which nothing happens writes and sends nothing.
+func (l *Tracker) bumpRevision() {
+	l.state.Book.Keeper = l.ballot
+	l.state.Book.Revision++
+	l.unshared = true
+}
+
+// Status returns what to send to other brokers. Store its State first.
+func (l *Tracker) Status() Status {
+	encoded, _ := json.Marshal(l.state) // fails only for a year above 9999, and Merge refuses nil
+	return Status{
+		Broker: l.o.Broker, Ready: l.view.Ready, HasController: l.view.HasController, HasWebhook: l.o.HasWebhook,
+		Sending: l.sender.sending != "", State: encoded,
+	}
+}
+
+// Merge takes what is newer from a Status.State: another broker's, or the stored one.
+func (l *Tracker) Merge(encoded []byte) error {
+	_, err := l.merge(encoded)
+	return err
+}
+
+func (l *Tracker) merge(encoded []byte) (accepted ballot, _ error) {
+	var other state
+	s := &l.state
+	if err := json.Unmarshal(encoded, &other); err != nil {
+		return ballot{}, err
+	}
+	if other.ClusterID != s.ClusterID || slices.Contains(other.Book.Entries, nil) {
+		return ballot{}, errors.New("the alert state is corrupt, or belongs to another cluster")
+	}
+	if other.Accepted.compare(s.Accepted) > 0 {
+		s.Accepted, l.ownsTable = other.Accepted, false
+	}
+	if cmp.Or(other.Book.Keeper.compare(s.Book.Keeper), cmp.Compare(other.Book.Revision, s.Book.Revision)) > 0 {
+		s.Book = other.Book
+	}
+	s.mergeOutage(other.Outage)
+	for _, m := range slices.Concat(s.Book.Outbox, s.Outage.messages()) {
+		if slices.Contains(other.Delivered, m.ID) {
+			s.Delivered = appendID(s.Delivered, m.ID)
+		}
+	}
+	return other.Accepted, nil
+}
+
+func appendID(ids []string, id string) []string {
+	if slices.Contains(ids, id) {
+		return ids
+	}
+	return append(ids[max(0, len(ids)+1-maxIDs):], id)
+}
+
+// RecordResult takes the result of an examination. Step enters it if this broker is the controller.
+func (l *Tracker) RecordResult(r health.Result) { l.result = &r }
+
+// Step lets the time pass. If it returns true, the caller sends Status to all other brokers, and
+// gives their answers to FinishExchange before the next Step.
+func (l *Tracker) Step(now time.Time, v View) (exchange bool) {
+	l.view = v
+	switch {
+	case !v.Ready || !v.IsController:
+		l.ballot, l.ownsTable, l.result, l.aloneSince = ballot{}, false, nil, time.Time{}
+	case l.ballot == ballot{} || l.ballot != l.state.Accepted:
+		l.ballot = ballot{l.state.Accepted.Number + 1, l.o.Broker}
+		l.state.Accepted, l.unshared = l.ballot, true
+	case l.ownsTable:
+		l.updateTable(now)
+	}
+	polls := l.watchController(now)
+	if now.Before(l.nextExchange) {
+		return false
+	}
+	exchange = l.unshared || polls || l.ownsTable && l.HasPending() && l.sender.isFree(now)
+	l.unshared = false
+	return exchange
+}
+
+// updateTable brings the book up to date.
+func (l *Tracker) updateTable(now time.Time) {
+	l.recordOutage(now)
+	if l.result != nil {
+		l.observe(now, min(max(now.Sub(l.observed), 0), maxStep), *l.result)
+		l.result, l.observed = nil, now
+	}
+	if b := &l.state.Book; slices.ContainsFunc(b.Outbox, l.state.isDelivered) {
+		b.Outbox = slices.DeleteFunc(b.Outbox, l.state.isDelivered)
+		l.bumpRevision()
+	}
+	l.compose(now)
+}
+
+// HasUnsharedChanges reports whether a broker that stops should send its Status to the others once more.
+func (l *Tracker) HasUnsharedChanges() bool { return l.unshared }
+
+// FinishExchange takes the answers of the brokers that were reached. If it returns a Delivery, the caller
+// makes that attempt, and reports it to FinishDelivery.
+func (l *Tracker) FinishExchange(now time.Time, responses []Status) *Delivery {
+	shared, agree := l.state.Outage, []int32{l.o.Broker}
+	for _, a := range responses {
+		if accepted, err := l.merge(a.State); err == nil && accepted == l.ballot {
+			agree = append(agree, a.Broker)
+		}
+	}
+	switch {
+	case !l.view.HasController:
+		if !l.reportsOutage(now, responses) || l.state.Outage != shared {
+			return nil
+		}
+	case l.ballot == ballot{} || l.ballot != l.state.Accepted:
+		return nil
+	case !l.mayProceed(now, agree):
+		l.unshared, l.nextExchange = true, now.Add(exchangeInterval)
+		return nil
+	case !l.ownsTable:
+		l.ownsTable, l.observed = true, now
+		l.bumpRevision()
+		return nil
+	}
+	if slices.ContainsFunc(responses, func(a Status) bool { return a.Sending }) {
+		l.nextExchange = now.Add(exchangeInterval)
+		return nil
+	}
+	return l.sender.next(now, l.waiting())
+}
+
+// mayProceed reports whether the brokers that agree are a majority, or the controller has waited for
+// one long enough.
+func (l *Tracker) mayProceed(now time.Time, agree []int32) bool {
+	votes := slices.DeleteFunc(agree, func(id int32) bool { return !slices.Contains(l.view.Voters, id) })
+	if 2*len(votes) > len(l.view.Voters) {
+		l.aloneSince = time.Time{}
+		return true
+	}
+	l.aloneSince = cmp.Or(l.aloneSince, now)
+	return now.Sub(l.aloneSince) >= majorityTimeout
+}

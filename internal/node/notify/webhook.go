@@ -1,0 +1,99 @@
+package notify
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/internal/node/notify/alertstate"
+	"github.com/karstlog/karst/internal/util/neterr"
+	"github.com/karstlog/karst/internal/util/vnet"
+)
+
+// postTimeout is long, because a receiver that is given up on may show the message twice.
+const postTimeout = 30 * time.Second
+
+// statusError is an answer other than 2xx.
+type statusError int
+
+func (e statusError) Error() string {
+	text := strings.TrimSpace(fmt.Sprintf("the endpoint returned %d %s", int(e), http.StatusText(int(e))))
+	if e/100 == 3 {
+		text += ", and redirects are not followed"
+	}
+	return text
+}
+
+func outcomeOf(err error) alertstate.Outcome {
+	if err == nil {
+		return alertstate.Delivered
+	}
+	switch status, _ := errors.AsType[statusError](err); status {
+	case 0, http.StatusRequestTimeout, http.StatusTooManyRequests, http.StatusBadGateway,
+		http.StatusServiceUnavailable, http.StatusGatewayTimeout:
+		return alertstate.Failed
+	}
+	return alertstate.Rejected
+}
+
+func newClient(n vnet.Net) *http.Client {
+	return &http.Client{
+		Transport: &http.Transport{
+			Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10,
+			DialContext: vnet.OrOS(n).DialContext,
+		},
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+		Timeout:       postTimeout,
+	}
+}
+
+// send posts a message. Some chats answer 400 to JSON with a field that they do not know, so with
+// orText such an answer is followed by the text alone.
+func (s *Service) send(ctx context.Context, address string, m alertstate.Message, orText bool) error {
+	err := s.post(ctx, address, m.ID, m)
+	if orText && errors.Is(err, statusError(http.StatusBadRequest)) {
+		return s.post(ctx, address, m.ID, map[string]string{"text": m.Text})
+	}
+	return err
+}
+
+// post makes one request. The address is a secret, so its error quotes neither an error of the
+// libraries nor anything that the receiver has written.
+func (s *Service) post(ctx context.Context, address, id string, body any) error {
+	encoded, err := json.Marshal(body)
+	if err != nil {
+		return err
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, address, bytes.NewReader(encoded))
+	if err != nil {
+		return errors.New("the address is not a valid URL")
+	}
+	req.Header.Set("Content-Type", "application/json")
+	req.Header.Set("Idempotency-Key", id)
+	req.Header.Set("User-Agent", "karst")
+	resp, err := s.client.Do(req)
+	if err != nil {
+		return errors.New(reasonOf(err))
+	}
+	_ = resp.Body.Close()
+	if resp.StatusCode/100 != 2 {
+		return statusError(resp.StatusCode)
+	}
+	return nil
+}
+
+func reasonOf(err error) string {
+	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		return "the endpoint's certificate has expired, does not match the host name, or is signed by an unknown CA"
+	}
+	if reason := neterr.KnownReason(err); reason != "" {
+		return reason
+	}
+	return "the connection failed, or the endpoint does not use the protocol in its URL (http or https)"
+}

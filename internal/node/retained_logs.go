@@ -1,0 +1,31 @@
+package node
+
+import (
+	"time"
+
+	"github.com/karstlog/karst/cluster/durability"
+	"github.com/karstlog/karst/cluster/retained"
+	"github.com/karstlog/karst/internal/util/uuid"
+)
+
+// newRetained builds the service that retains deleted topics. The log directories and the cluster
+// membership must exist first. synced has the topics that the previous run has synced.
+func (n *Node) newRetained(synced durability.Topics) *retained.Service {
+	start := n.dirs.RunHistory()
+	return retained.New(retained.Options{
+		Observer: n.deletions, Dirs: n.dirs, Peers: n.newPool(), Image: n.quorum.Image, Levels: n.cluster.SupportedLevels,
+		Grace: n.deleteGrace, Logger: n.log,
+		LogsIntact: func(topic string) bool {
+			return len(start.SuspectedLosses) == 0 && (start.Clean || start.SameBoot || synced.Contains(topic))
+		},
+	})
+}
+
+func (n *Node) deleteGrace() time.Duration {
+	agreed := n.set.Layers(n.quorum.Image(), "")
+	return agreed.BrokerDuration("karst.delete.grace")
+}
+
+func (n *Node) isPinned(topic uuid.UUID, partition int32) bool {
+	return retained.Pinned(n.quorum.Image(), n.id, topic, partition)
+}

@@ -1,0 +1,41 @@
+package node
+
+import (
+	"context"
+	"time"
+
+	"github.com/karstlog/karst/cluster"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/node/peerapi"
+	"github.com/karstlog/karst/txn"
+	txncoordinator "github.com/karstlog/karst/txn/coordinator"
+)
+
+// newTxns builds the transaction coordinator. The group coordinator must exist first.
+func (n *Node) newTxns() *txncoordinator.Coordinator {
+	c := n.o.Config.Transactions
+	var peers txncoordinator.Peers
+	if n.member != nil {
+		peers = peerapi.Txns{Link: n.member.Transport(), Pool: n.newPool()}
+	}
+	return txncoordinator.New(txncoordinator.Options{
+		BrokerID: n.id, Quorum: n.txnQuorum(), Set: n.set, IDs: n.cluster, Offsets: n.groups, Peers: peers,
+		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() },
+		Rules:     txn.Rules{MaxTimeout: c.MaxTimeout, Expiry: c.Expiry}, AbortInterval: c.AbortInterval, ExpireInterval: c.ExpireInterval,
+		Wall: n.expiry.Timestamp, Cutoff: n.expiry.Cutoff, Logger: n.log, Registry: n.registry,
+		Expiry: func() time.Duration {
+			agreed := n.set.Layers(n.quorum.Image(), "")
+			return agreed.BrokerDuration("transactional.id.expiration.ms")
+		},
+		IntactSince: n.cluster.IntactSince,
+		IdleBytes:   n.budget.ProducerStateBytes,
+		Failures:    n.failures,
+	})
+}
+
+// checkTxnRollback looks for transactions that the logs know and the image does not. An import has moved
+// the counter of producer ids far beyond those that it brought.
+func (n *Node) checkTxnRollback(ctx context.Context, im *metadata.Image) {
+	n.txns.DetectMetadataRollback(ctx, im, im.NextProducerID()-cluster.ProducerIDGap/2)
+}

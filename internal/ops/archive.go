@@ -1,0 +1,42 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// QueryArchive asks brokers concurrently for their part of the status of tiering and backups. It
+// returns a health.DataGap for each broker that does not answer.
+func (c Client) QueryArchive(ctx context.Context, ids []int32, q kctlmsg.ArchiveRequest,
+) (reports health.ArchiveReports, gaps []health.DataGap) {
+	responses, errs := queryEach(ctx, ids, func(ctx context.Context, id int32) (kctlmsg.ArchiveStatus, error) {
+		a, err := kctlmsg.DescribeArchive.Call(ctx, c.RequestorFor(c.Kafka.Broker(int(id))), q)
+		return a, cmp.Or(err, a.Err())
+	})
+	for i, id := range ids {
+		if errs[i] != nil {
+			gaps = append(gaps, GapOf("the object store of "+health.BrokerSubject(id), errs[i]))
+		} else {
+			reports = append(reports, responses[i])
+		}
+	}
+	return reports, gaps
+}
+
+// ArchiveOf is QueryArchive for the brokers of a survey. It asks only if some broker has an object
+// store or reports a restore.
+func (c Client) ArchiveOf(ctx context.Context, cluster health.Cluster) (health.ArchiveReports, []health.DataGap) {
+	if !cluster.HasArchive() {
+		return nil, nil
+	}
+	var ids []int32
+	for _, m := range cluster.Members() {
+		if m.Responded {
+			ids = append(ids, m.ID)
+		}
+	}
+	return c.QueryArchive(ctx, ids, kctlmsg.ArchiveRequest{})
+}

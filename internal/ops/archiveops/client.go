@@ -1,0 +1,148 @@
+// Package archiveops holds the operations on the store, backups and restores.
+//
+// The brokers do the work and hold all state. No request takes longer than kctlmsg.Timeout, so
+// long work is polled or done in steps, and an operation that was interrupted can be run again.
+// The client's Timeout bounds how long the brokers may fail to answer, not the whole operation.
+//
+// The status is the sum of every broker's answer. That needs no call between brokers, and a silent
+// broker shows as unknown.
+package archiveops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/operr"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// ErrUnsupported means that the brokers are Apache Kafka.
+var ErrUnsupported error = &operr.Error{
+	Kind: operr.Precondition, Text: "this cluster does not support an object store or backups",
+	Advice: "these features require Karst brokers; check that -b does not specify an Apache Kafka cluster",
+}
+
+// responseTimeout is longer than kctlmsg.Timeout, so that a broker that reaches its own timeout can
+// still report what it was waiting for.
+const responseTimeout = kctlmsg.Timeout + ops.ResponseTimeout
+
+// Client reaches a cluster. One goroutine at a time may use it.
+type Client struct {
+	ops.Client
+	last *kgo.Broker // the broker that answered last; nil: look for the controller
+	// throttled is when the object store's throttling first failed the current request, or zero.
+	throttled time.Time
+}
+
+// Open derives a client whose timeout is long enough for operations on the object store. The caller
+// closes it.
+func Open(c ops.Client) (_ *Client, err error) {
+	if c.Kafka, err = c.Derive(kgo.RequestTimeoutOverhead(responseTimeout)); err != nil {
+		return nil, err
+	}
+	return &Client{Client: c}, nil
+}
+
+// Close ends the connections.
+func (c *Client) Close() { c.Kafka.Close() }
+
+// response is the answer to a private request.
+type response interface{ AsFailure() kctlmsg.Failure }
+
+// busyResponse can say that a broker is still working on the request. That is no error: the caller
+// shows the progress and repeats the request, for as long as it takes.
+type busyResponse interface{ Busy() bool }
+
+// call sends a request to the controller, or to any broker while there is no controller. All
+// requests are idempotent, so it retries after the loss of a broker or a change of controller.
+func call[Q any, A response](ctx context.Context, c *Client, m kctlmsg.Method[Q, A], q Q) (a A, err error) {
+	failover := ops.Retry{Retriable: c.retriable, Backoff: 100 * time.Millisecond, Timeout: c.Timeout}
+	err = failover.Do(ctx, func() (err error) {
+		ctx, cancel := context.WithTimeout(ctx, responseTimeout)
+		defer cancel()
+		if c.last == nil {
+			c.last, err = c.controller(ctx, m.Key())
+		}
+		if err == nil {
+			a, err = m.Call(ctx, c.last, q)
+		}
+		if b, ok := any(a).(busyResponse); ok && err == nil && b.Busy() {
+			return nil
+		}
+		if err = cmp.Or(err, rejectionError(a.AsFailure())); err != nil {
+			c.last = nil
+		} else {
+			c.throttled = time.Time{}
+		}
+		return err
+	})
+	return a, cmp.Or(ctx.Err(), err)
+}
+
+// controller returns the controller, or any broker while there is none. It fails if the brokers do
+// not support the request with the given API key.
+func (c *Client) controller(ctx context.Context, key int16) (*kgo.Broker, error) {
+	b, err := c.BrokerSupporting(ctx, key, ErrUnsupported)
+	if err != nil {
+		return nil, err
+	}
+	cluster, err := (&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}).RequestWith(ctx, b)
+	if err != nil || cluster.ControllerID < 0 {
+		return b, err
+	}
+	return c.Kafka.Broker(int(cluster.ControllerID)), nil
+}
+
+// retriable reports whether a request that failed should be repeated. Of the errors that a broker
+// returns, only a timeout is retriable, and the object store's throttling until c.Timeout is over.
+func (c *Client) retriable(err error) bool {
+	if errors.As(err, new(throttledError)) {
+		c.throttled = cmp.Or(c.throttled, time.Now())
+		return time.Since(c.throttled) < c.Timeout
+	}
+	if f, ok := errors.AsType[*operr.Error](err); ok {
+		return f.Kind == operr.Timeout
+	}
+	return !operr.IsDenied(err)
+}
+
+// rejectionError turns a broker's failure into an error of the right kind. The error does not carry
+// the Kafka code, whose name and advice would mislead: they are not about the object store.
+func rejectionError(f kctlmsg.Failure) error {
+	if f.Err() == nil {
+		return nil
+	}
+	err := &operr.Error{Text: f.Reason}
+	switch code := kerr.ErrorForCode(f.Code); code {
+	case kerr.ResourceNotFound, kerr.UnknownTopicOrPartition:
+		err.Kind = operr.NotFound
+	case kerr.TopicAlreadyExists:
+		err.Kind = operr.Conflict
+	case kerr.InvalidTopicException, kerr.InvalidConfig:
+		err.Kind = operr.Invalid
+	case kerr.NotController, kerr.RequestTimedOut, kerr.ThrottlingQuotaExceeded:
+		err.Kind = operr.Timeout
+	case kerr.PolicyViolation, kerr.InvalidRequest:
+		err.Kind = operr.Precondition
+	case kerr.TopicAuthorizationFailed:
+		return operr.FromCode(f.Code, &f.Reason)
+	default:
+		err.Advice = "run `kctl store check` to test access to the object store from every broker"
+	}
+	if f.Cause.Is(kctlmsg.CauseStoreThrottles, f.Reason) {
+		return throttledError{err}
+	}
+	return err
+}
+
+// throttledError marks the failure of a request that the object store has throttled.
+type throttledError struct{ error }
+
+func (e throttledError) Unwrap() error { return e.error }

@@ -1,0 +1,67 @@
+package archiveops
+
+import (
+	"context"
+	"errors"
+
+	"github.com/karstlog/karst/internal/archive"
+	"github.com/karstlog/karst/internal/archive/backup/backupstore"
+	"github.com/karstlog/karst/internal/archive/objstore"
+	"github.com/karstlog/karst/internal/archive/objstore/provider"
+	"github.com/karstlog/karst/internal/archive/storereader"
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/ops/operr"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+const checkFrom = "check --from, and the karst.store.* settings in --config and --set"
+
+// DirectReader reads a store without a cluster, with the code that brokers use. It cannot write.
+type DirectReader struct{ store *objstore.Client }
+
+// OpenDirect returns a reader of an object store. It sends no request. The caller closes the
+// result.
+func OpenDirect(c config.Store, warn func(string)) (*DirectReader, error) {
+	store, err := provider.Open(c, objstore.Options{ReadOnly: true, Warn: warn})
+	if err != nil {
+		return nil, operr.Invalidf("%s", err)
+	}
+	return &DirectReader{store}, nil
+}
+
+// Close ends the connections.
+func (d *DirectReader) Close() { d.store.Close() }
+
+// List implements BackupReader. A location that no cluster has ever written to gives an error and not an
+// empty list, because the URL is probably wrong.
+func (d *DirectReader) List(ctx context.Context) ([]kctlmsg.Backup, error) {
+	list, err := backupstore.List(ctx, d.store)
+	if err != nil || len(list) > 0 {
+		return list, storeError(err)
+	}
+	owner, err := storereader.ReadOwner(ctx, d.store)
+	if err == nil && owner == (archive.Owner{}) {
+		return nil, &operr.Error{Kind: operr.NotFound, Text: "no cluster has used this object store", Advice: checkFrom}
+	}
+	return nil, storeError(err)
+}
+
+// VerifyStep implements BackupReader.
+func (d *DirectReader) VerifyStep(ctx context.Context, q kctlmsg.VerifyBackupRequest) (kctlmsg.VerifyBackupResponse, error) {
+	step, err := backupstore.Verify(ctx, d.store, q)
+	return step, storeError(err)
+}
+
+// storeError gives an error of the object store the same operr.Kind as when a broker reports that
+// error.
+func storeError(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.As(err, new(*archive.NotFoundError)):
+		return &operr.Error{Kind: operr.NotFound, Err: err}
+	case errors.As(err, new(*archive.RejectedError)):
+		return &operr.Error{Kind: operr.Precondition, Err: err}
+	}
+	return &operr.Error{Err: err, Advice: checkFrom}
+}

@@ -1,0 +1,313 @@
+// Package configops has the changes that can delete records: new settings, trims and deletions of
+// topics. Each says first how many records it takes, and which groups have not read them.
+//
+// The plan uses only Kafka's protocol, with the user's own permissions. That protocol does not show
+// where segments end, so the figures are those of the records that lose their protection: a segment
+// stays while it has a record that is kept. What cannot be measured is called unknown, and counts
+// as a loss.
+package configops
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/groupops"
+	"github.com/karstlog/karst/internal/ops/mirrorops"
+	"github.com/karstlog/karst/internal/ops/operr"
+	"github.com/karstlog/karst/internal/util/humanize"
+)
+
+// Change changes settings. accepted gets the changes that the brokers have not refused. created are
+// the topics that the same command creates.
+func Change(c ops.Client, changes []ops.Alteration, accepted func([]ops.Alteration),
+	created ...kmsg.CreateTopicsRequestTopic,
+) ops.Change {
+	var sent []ops.Alteration
+	ch := ops.ValidatedChange(func(ctx context.Context, dry bool) (err error) {
+		if err := rejectPartialChange(ctx, c, changes); err != nil {
+			return err
+		}
+		mirrorops.WarnOfOverwrites(ctx, c, changes)
+		WarnOfWeakening(ctx, c, changes)
+		groupops.WarnOfLateStart(ctx, c, changes)
+		sent, err = ops.AlterConfigs(ctx, c, changes, ops.AlterOptions{Dry: dry, NoWait: true})
+		accepted(sent)
+		WarnOfDeadLetters(ctx, c, sent, created...)
+		c.WarnOfIneffective(ctx, sent)
+		return ops.PartialFailure(len(sent), err)
+	}, func(ctx context.Context) error {
+		WarnOfUnknown(c, sent)
+		defer warnOfLongWaits(ctx, c, sent)
+		return c.WaitForAlterations(ctx, sent)
+	})
+	ch.Losses = func(ctx context.Context) ([]string, error) { return Losses(ctx, c, changes), nil }
+	ch.Precheck = func(ctx context.Context) error {
+		if taken, err := validate(ctx, c, changes); len(taken) == 0 {
+			return err
+		}
+		return nil
+	}
+	ch.ApprovalWord, ch.Explicit = "delete", true
+	first := changes[0].Resource
+	if isTopic(first) && !slices.ContainsFunc(changes, func(a ops.Alteration) bool { return a.Resource != first }) {
+		ch.ApprovalWord = first.Name
+	}
+	return ch
+}
+
+// validate returns the changes that the brokers would accept.
+func validate(ctx context.Context, c ops.Client, changes []ops.Alteration) ([]ops.Alteration, error) {
+	c.Warn = func(string, ...any) {} // the change itself warns
+	return ops.AlterConfigs(ctx, c, changes, ops.AlterOptions{Dry: true})
+}
+
+// rejectPartialChange returns an error if the brokers would take a default and refuse a setting that overrides
+// it, or the reverse. The losses and warnings count on both.
+func rejectPartialChange(ctx context.Context, c ops.Client, changes []ops.Alteration) error {
+	ofOther := func(a ops.Alteration) bool { return a.Resource != changes[0].Resource }
+	if !slices.ContainsFunc(changes, isOfBrokers) || !slices.ContainsFunc(changes, ofOther) {
+		return nil
+	}
+	taken, err := validate(ctx, c, changes)
+	for _, key := range slices.Concat(topicKeys, config.TopicProtections()) {
+		o, _ := config.Lookup(config.ScopeTopic, key) // they all exist
+		unrelated := func(a ops.Alteration) bool { return a.Key != key && !slices.Contains(o.Synonyms, a.Key) }
+		all, some := slices.DeleteFunc(slices.Clone(changes), unrelated), slices.DeleteFunc(slices.Clone(taken), unrelated)
+		if len(some) > 0 && len(some) < len(all) && slices.ContainsFunc(all, isOfBrokers) {
+			return operr.Wrap("no settings were changed, because only some of the changes to "+key+
+				" and to its broker default would succeed, and they must be applied together", err)
+		}
+	}
+	return nil
+}
+
+func isOfBrokers(a ops.Alteration) bool { return a.Resource.Kind == kmsg.ConfigResourceTypeBroker }
+
+// WarnOfUnknown names the values that brokers store without effect: they do not know the setting,
+// or accept it only for the sake of Kafka's tools.
+func WarnOfUnknown(c ops.Client, changes []ops.Alteration) {
+	for _, a := range changes {
+		switch o, known := config.Lookup(a.Resource.Scope(), a.Key); {
+		case a.Op == kmsg.IncrementalAlterConfigOpDelete:
+		case !known && isOfBrokers(a):
+			c.Warn("%s is not a Karst broker setting, and has no effect on Karst brokers", a.Key)
+		case known && o.Treatment != config.Honour:
+			c.Warn("%s has no effect on Karst brokers (%s)", a.Key, o.Reason)
+		}
+	}
+}
+
+func isTopic(r ops.Resource) bool { return r.Kind == kmsg.ConfigResourceTypeTopic }
+
+const (
+	// planTimeout keeps a cluster in trouble from holding up the change that is meant to free its
+	// disks.
+	planTimeout = 10 * time.Second
+	maxLines    = 20
+)
+
+// Losses says what the changes would delete now, with a line for each topic.
+func Losses(ctx context.Context, c ops.Client, changes []ops.Alteration) []string {
+	return append(topicLosses(ctx, c, changes, nil), deadLetterLosses(ctx, c, changes)...)
+}
+
+// topicLosses leaves out what accepted, a subset of the changes, would delete by itself.
+func topicLosses(ctx context.Context, c ops.Client, changes, accepted []ops.Alteration) (lines []string) {
+	harmless := func(a ops.Alteration) bool { return !mayShorten(a) }
+	changes = slices.DeleteFunc(slices.Clone(changes), harmless)
+	accepted = slices.DeleteFunc(slices.Clone(accepted), harmless)
+	if len(changes) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, min(planTimeout, c.Timeout/2))
+	defer cancel()
+	p := lossPlanner{Client: c, changes: changes}
+	tightenings, unseen, err := p.tightenings(ctx)
+	var acceptedTightenings map[string]tightening
+	if err == nil && len(accepted) > 0 {
+		acceptedTightenings, _, err = (&lossPlanner{Client: c, changes: accepted}).tightenings(ctx)
+	}
+	if err != nil {
+		return []string{"cannot determine which records this deletes: " + operr.Text(err)}
+	}
+	var losses []*loss
+	for _, topic := range slices.Sorted(maps.Keys(tightenings)) {
+		if rest := tightenings[topic].beyond(acceptedTightenings[topic]); rest != (tightening{}) {
+			losses = append(losses, &loss{tightening: rest, topic: topic})
+		}
+	}
+	losses = p.measure(ctx, losses)
+	for _, l := range losses[:min(len(losses), maxLines)] {
+		lines = append(lines, l.String())
+	}
+	if more := len(losses) - maxLines; more > 0 {
+		lines = append(lines, humanize.Count(more, "more topic")+" may also lose records")
+	}
+	if unseen {
+		lines = append(lines, "this may also delete records in topics that you are not authorized to describe")
+	}
+	return lines
+}
+
+// lossPlanner works out the losses of some changes.
+type lossPlanner struct {
+	ops.Client
+	changes []ops.Alteration
+	topics  []kmsg.MetadataResponseTopic // those that the changes may concern, and that the user sees
+	usage   map[string]*ops.Usage        // of those topics; nil until it is needed
+}
+
+// tightenings returns how the changes shorten each topic. Where each broker goes by its own defaults, the
+// strictest counts, since any replica may come to lead. unseen says that a default gets shorter for
+// topics that are hidden from the user.
+func (p *lossPlanner) tightenings(ctx context.Context) (tightenings map[string]tightening, unseen bool, _ error) {
+	var names []string
+	for _, a := range p.changes {
+		if isTopic(a.Resource) {
+			names = append(names, a.Resource.Name)
+		}
+	}
+	defaults, asked := len(names) < len(p.changes), slices.Compact(slices.Sorted(slices.Values(names)))
+	if defaults {
+		asked = nil
+	}
+	meta, err := p.Metadata(ctx, asked)
+	if err != nil {
+		return nil, false, err
+	}
+	partitions, holders := 0, map[string][]int32{}
+	for _, t := range meta.Topics {
+		if t.ErrorCode == 0 {
+			p.topics, names, partitions = append(p.topics, t), append(names, *t.Topic), partitions+len(t.Partitions)
+		}
+		for _, partition := range t.Partitions {
+			holders[*t.Topic] = append(holders[*t.Topic], partition.Replicas...)
+		}
+	}
+	names = slices.Compact(slices.Sorted(slices.Values(names)))
+	views, err := p.describe(ctx, meta.Brokers, names)
+	if err != nil {
+		return nil, false, err
+	}
+	var all peers
+	seesAll, needsDefaults := false, p.needsDefaults()
+	if needsDefaults {
+		if cluster, err := p.Optionally().Survey(ctx); err == nil {
+			all, seesAll = p.peersOf(ctx, cluster, views), cluster.Partitions.Total <= partitions
+		}
+	}
+	tightenings, held := map[string]tightening{}, false
+	for id, v := range views {
+		shorter := defaults && tighteningOf(v.broker, p.changes, "", id, all) != tightening{}
+		held = held || defaults && !shorter && tighteningOf(v.broker, p.changes, "", id, nil) != tightening{}
+		unseen = unseen || shorter && !seesAll
+		for _, name := range names {
+			settings, described := v.topics[name]
+			replies := slices.ContainsFunc(holders[name], func(id int32) bool { return views[id] != nil })
+			switch {
+			case replies && !slices.Contains(holders[name], id):
+			case described && needsDefaults:
+				tightenings[name] = tightenings[name].combine(tighteningOf(slices.Concat(v.broker, settings), p.changes, name, id, all))
+			case described:
+				tightenings[name] = tightenings[name].combine(tighteningOf(settings, p.changes, name, id, peersFromTopic(settings)))
+			case shorter: // a change of the topic itself is refused if its settings cannot be read
+				tightenings[name] = tightenings[name].combine(tightening{unknown: true})
+			}
+		}
+	}
+	if held {
+		p.Warn("the new default deletes no records yet: another broker has a higher retention default, and " +
+			"the cluster uses the highest one. After the change, " +
+			"`kctl doctor --only settings-differ` shows each broker's value")
+	}
+	return tightenings, unseen, nil
+}
+
+// needsDefaults reports whether a default changes, or takes the place of a topic's own setting.
+func (p *lossPlanner) needsDefaults() bool {
+	return slices.ContainsFunc(p.changes, func(a ops.Alteration) bool { return !isTopic(a.Resource) || a.To == nil })
+}
+
+// brokerView holds the settings as one broker describes them.
+type brokerView struct {
+	broker settings
+	topics map[string]settings
+}
+
+// describe asks all brokers at once, and fails only if none answers.
+func (p *lossPlanner) describe(ctx context.Context, brokers []kmsg.MetadataResponseBroker, topics []string,
+) (map[int32]*brokerView, error) {
+	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
+	defer cancel()
+	changesBrokers := slices.ContainsFunc(p.changes, func(a ops.Alteration) bool { return !isTopic(a.Resource) })
+	needsDefaults := p.needsDefaults()
+	replies, errs := make([]*kmsg.DescribeConfigsResponse, len(brokers)), make([]error, len(brokers))
+	var asking sync.WaitGroup
+	for i, b := range brokers {
+		req := &kmsg.DescribeConfigsRequest{IncludeSynonyms: true}
+		if needsDefaults { // Apache Kafka leaves log.retention.hours out of a topic's synonyms
+			req.Resources = ops.BrokerResource(b.NodeID).Describe(brokerKeys()).Resources
+		}
+		for _, name := range topics {
+			req.Resources = append(req.Resources, ops.TopicResource(name).Describe(topicKeys).Resources...)
+		}
+		to := ops.Chunked(p.Kafka.Broker(int(b.NodeID)))
+		if needsDefaults && !changesBrokers { // whoever may change settings may also read them
+			to = ops.Optional(to)
+		}
+		asking.Go(func() { replies[i], errs[i] = req.RequestWith(ctx, to) })
+	}
+	asking.Wait()
+	views := map[int32]*brokerView{}
+	for i, b := range brokers {
+		if errs[i] != nil {
+			continue
+		}
+		v := &brokerView{topics: map[string]settings{}}
+		for _, r := range replies[i].Resources {
+			if r.ResourceType != kmsg.ConfigResourceTypeTopic {
+				v.broker = r.Configs
+			} else if r.ErrorCode == 0 {
+				v.topics[r.ResourceName] = r.Configs
+			}
+		}
+		views[b.NodeID] = v
+	}
+	if len(views) == 0 {
+		return nil, cmp.Or(append(errs, operr.ErrNoResult)...)
+	}
+	return views, nil
+}
+
+// ImpliedLosses is Losses without what the stated changes would delete by themselves. The other
+// changes are those that the user has only implied, by omitting a setting from a manifest.
+func ImpliedLosses(ctx context.Context, c ops.Client, changes []ops.Alteration, stated func(ops.Alteration) bool,
+) (lines []string) {
+	c.Warn = func(string, ...any) {} // the change itself warns
+	implied := slices.DeleteFunc(slices.Clone(changes), stated)
+	if slices.ContainsFunc(implied, mayShorten) {
+		accepted := slices.DeleteFunc(slices.Clone(changes), func(a ops.Alteration) bool { return !stated(a) })
+		lines = topicLosses(ctx, c, changes, accepted)
+	}
+	return append(lines, deadLetterLosses(ctx, c, implied)...)
+}
+
+// beyond returns the rules of c that are stricter than those of accepted.
+func (c tightening) beyond(accepted tightening) tightening {
+	if !c.ms.below(accepted.ms) {
+		c.ms = limit{}
+	}
+	if !c.bytes.below(accepted.bytes) {
+		c.bytes = limit{}
+	}
+	c.compacts, c.untiers = c.compacts && !accepted.compacts, c.untiers && !accepted.untiers
+	return c
+}

@@ -1,0 +1,121 @@
+package configops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/group/share"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/ops/operr"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// deadLetterTopicOf returns the dead-letter topic that a change gives a group, which may be none.
+func deadLetterTopicOf(a ops.Alteration) (topic string, ok bool) {
+	ok = a.Resource.Scope() == config.ScopeGroup && a.Key == config.DeadLetterTopic
+	return strings.TrimSpace(*cmp.Or(a.To, new(""))), ok
+}
+
+// WarnOfDeadLetters tells if the changes name a dead-letter topic that cannot work. That is no
+// ground to refuse them, because the topic may be the user's next step. created are the topics that
+// the same command creates.
+func WarnOfDeadLetters(ctx context.Context, c ops.Client, changes []ops.Alteration,
+	created ...kmsg.CreateTopicsRequestTopic,
+) {
+	ctx, cancel := context.WithTimeout(ctx, min(planTimeout, c.Timeout/4))
+	defer cancel()
+	for _, a := range changes {
+		topic, ok := deadLetterTopicOf(a)
+		if !ok || topic == "" {
+			continue
+		}
+		described, err := describe(ctx, c.Optionally(), ops.TopicResource(topic))
+		layers, exists := layersOf(described, changes, topic, anyBroker), err == nil
+		for _, t := range created {
+			if t.Topic != topic {
+				continue
+			}
+			exists = true
+			for _, setting := range t.Configs {
+				layers.Topic[setting.Name] = *cmp.Or(setting.Value, new(""))
+			}
+		}
+		if !exists && !errors.Is(err, kerr.UnknownTopicOrPartition) && !errors.Is(err, kerr.InvalidTopicException) {
+			c.Warn("%s: cannot check whether the dead-letter topic is usable: %s", a.Resource, operr.Text(err))
+			continue
+		}
+		conf, known := deadLetterConfig(ctx, c, changes)
+		conf.Topic = topic
+		topics, _ := topicsOf(ctx, c, a.Resource.Name) // otherwise this is left to the diagnosis
+		read := slices.ContainsFunc(topics, func(t kctlmsg.TopicProgress) bool { return t.Topic == topic })
+		if t := share.CheckDeadLetterTopic(conf, layers, exists, read); t.Fault != "" {
+			s := health.DiagnoseDeadLetterTopic(a.Resource.Name, t)
+			if !known {
+				s.Text += " This assumes the default broker settings, because the actual settings cannot be read."
+			}
+			c.Warn("%s: %s Advice: %s", a.Resource, s.Text, s.Advice)
+		}
+	}
+}
+
+// deadLetterConfig returns the brokers' part of the settings for dead letters as it is after the changes,
+// or the defaults if it is not known.
+func deadLetterConfig(ctx context.Context, c ops.Client, changes []ops.Alteration) (_ config.DeadLetters, known bool) {
+	var described settings
+	if ids, err := c.Brokers(ctx); err == nil && len(ids) > 0 {
+		described, _ = describe(ctx, c.Optionally(), ops.BrokerResource(ids[0]))
+	}
+	return config.ParseGroup(layersOf(described, changes, "", anyBroker)).Share.DeadLetters, len(described) > 0
+}
+
+// topicsOf returns a group's progress in its topics. whole is false if a part may be missing.
+func topicsOf(ctx context.Context, c ops.Client, group string) (topics []kctlmsg.TopicProgress, whole bool) {
+	ctx, cancel := context.WithTimeout(ctx, min(ops.ResponseTimeout, c.Timeout/4))
+	defer cancel()
+	q := kctlmsg.LagsRequest{Progress: true, Groups: []string{group}}
+	lags, err := kctlmsg.GroupLags.Call(ctx, ops.Optional(c.Kafka), q)
+	if len(lags.Progress) == 0 {
+		return nil, err == nil && !lags.Partial
+	}
+	p := lags.Progress[0]
+	return p.Topics, p.AtMs != 0 && !p.Hidden && !p.Unsure
+}
+
+// mayHaveDeadLetterTopic reports false if a group is known to have no dead-letter topic.
+func mayHaveDeadLetterTopic(ctx context.Context, c ops.Client, group ops.Resource) bool {
+	rows, err := c.Optionally().ConfigRows(ctx, group, []string{config.DeadLetterTopic})
+	return err != nil || slices.ContainsFunc(rows, func(r ops.ConfigRow) bool { return r.Value != nil && *r.Value != "" })
+}
+
+// deadLetterLosses names the records that wait for a dead-letter topic which the changes unset.
+func deadLetterLosses(ctx context.Context, c ops.Client, changes []ops.Alteration) (lines []string) {
+	for _, a := range changes {
+		if topic, ok := deadLetterTopicOf(a); !ok || topic != "" || !mayHaveDeadLetterTopic(ctx, c, a.Resource) {
+			continue
+		}
+		topics, whole := topicsOf(ctx, c, a.Resource.Name)
+		if !whole {
+			lines = append(lines, fmt.Sprintf("%s will discard any failed records that are waiting for the "+
+				"dead-letter topic; their number is unknown",
+				a.Resource))
+		}
+		for _, t := range topics {
+			if t.Queue.Kept > 0 {
+				lines = append(lines, fmt.Sprintf("%s will discard %s from %s without writing to a dead-letter topic",
+					a.Resource,
+					humanize.Count(t.Queue.Kept, "failed record"), t.Topic))
+			}
+		}
+	}
+	return lines
+}

@@ -1,0 +1,37 @@
+package configops
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// warnOfLongWaits tells at once if a share group's new settings put its records at risk. If the
+// group cannot be measured, that is left to its diagnosis.
+func warnOfLongWaits(ctx context.Context, c ops.Client, changes []ops.Alteration) {
+	q := kctlmsg.LagsRequest{Progress: true}
+	for _, a := range changes {
+		if a.Resource.Scope() == config.ScopeGroup && strings.Contains(a.Key, "share.") {
+			q.Groups = append(q.Groups, a.Resource.Name)
+		}
+	}
+	if len(q.Groups) == 0 {
+		return
+	}
+	q.Groups = slices.Compact(q.Groups)
+	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
+	defer cancel()
+	lags, _ := kctlmsg.GroupLags.Call(ctx, ops.Optional(c.Kafka), q)
+	for _, p := range lags.Progress {
+		for _, s := range health.DiagnoseGroup(p) {
+			if s.Reason == health.ReasonLossImminent {
+				c.Warn("group %s: %s Advice: %s", p.Group, s.Text, s.Advice)
+			}
+		}
+	}
+}

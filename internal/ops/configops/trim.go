@@ -1,0 +1,166 @@
+package configops
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/operr"
+	"github.com/karstlog/karst/internal/security/acl"
+	"github.com/karstlog/karst/internal/util/humanize"
+)
+
+// TrimRow is a partition whose first records are deleted.
+type TrimRow struct {
+	ops.PartitionLog
+	NewStart int64
+	Status   string
+}
+
+// Trim deletes the records of a topic before a position. The change keeps the rows up to date. It
+// has no Confirm, because a leader answers when its replicas have followed.
+func Trim(ctx context.Context, c ops.Client, topic string, where ops.Position) ([]TrimRow, ops.Change, error) {
+	topics, err := c.Topics(ctx, []string{topic}, true)
+	if err == nil {
+		// If the protection or the cleanup policy is unknown, the brokers decide.
+		protection, _ := c.Protection(ctx, topic)
+		policy, _ := c.Optionally().ConfigRows(ctx, ops.TopicResource(topic), []string{cleanupPolicy})
+		err = cmp.Or(ops.PolicyViolation(protection.CheckTrim(topic)), checkTrimmable(topics[0], policy))
+	}
+	if err != nil {
+		return nil, ops.Change{}, err
+	}
+	rows, err := trimRows(ctx, c, topics[0], where)
+	l := &loss{topic: topic, before: map[ops.TopicPartition]int64{}}
+	var spans []string
+	for _, r := range rows {
+		if r.Status == ops.Planned {
+			l.before[r.TopicPartition] = r.NewStart
+			spans = append(spans, fmt.Sprintf("%d to %d of partition %d", r.Start, r.NewStart-1, r.Partition))
+		}
+	}
+	if len(spans) == 0 {
+		return rows, ops.Change{}, err
+	}
+	if more := len(spans) - maxLines; more > 0 {
+		spans = append(spans[:maxLines], "and in "+humanize.Count(more, "more partition"))
+	}
+	l.action = "will lose the records at offsets " + strings.Join(spans, ", ")
+	return rows, ops.Change{
+		Losses: func(ctx context.Context) ([]string, error) {
+			lines, err := (&lossPlanner{Client: c, topics: topics}).lines(l)(ctx)
+			return append(lines, freedByTrim(ctx, c, topic, rows)), err
+		},
+		AlwaysShowLosses: true, ApprovalWord: topic,
+		Precheck: func(ctx context.Context) error {
+			if ops.Forbidden(ctx, c.Kafka, acl.Delete, acl.Topic, topic)[topic] {
+				return operr.Wrap("topic "+topic, ops.MissingPermission(acl.Delete, acl.Topic))
+			}
+			return nil
+		},
+		Apply: func(ctx context.Context) error {
+			// DeleteRecords has no topic id, and the user may have spent a long time at the question.
+			if now, err := c.Topics(ctx, []string{topic}, true); err == nil && now[0].TopicID != topics[0].TopicID {
+				return operr.Wrap("topic "+topic, ops.ErrRecreated)
+			}
+			return trim(ctx, c, rows)
+		},
+	}, nil
+}
+
+// checkTrimmable returns an error for a topic that the brokers would refuse to trim, so that a dry run
+// fails too. The error says how to free space instead.
+func checkTrimmable(t kmsg.MetadataResponseTopic, policy []ops.ConfigRow) error {
+	if t.IsInternal {
+		return &operr.Error{
+			Kind: operr.Precondition, Text: "topic " + *t.Topic + " is internal and cannot be trimmed",
+			Advice: "internal topics shrink through compaction; `kctl group delete` removes the offsets of unused groups",
+		}
+	}
+	for _, r := range policy {
+		if r.Value != nil && strings.Contains(*r.Value, "compact") && !strings.Contains(*r.Value, "delete") {
+			return &operr.Error{
+				Kind: operr.Precondition,
+				Text: "topic " + *t.Topic + " is compacted and cannot be trimmed, because that would delete the " +
+					"latest value of some keys",
+				Advice: "write tombstones, or allow deletion with `kctl topic alter " + humanize.ShellQuote(*t.Topic) +
+					" -c cleanup.policy=compact,delete`, which also makes retention.ms apply",
+			}
+		}
+	}
+	return nil
+}
+
+func trimRows(ctx context.Context, c ops.Client, t kmsg.MetadataResponseTopic, where ops.Position,
+) (rows []TrimRow, _ error) {
+	logs, err := c.LogsFor(ctx, t, where)
+	if err != nil {
+		return nil, err
+	}
+	targets, err := c.Resolve(ctx, where, logs)
+	if err != nil {
+		return nil, err
+	}
+	for _, g := range logs {
+		switch to, chosen := targets[g.TopicPartition]; {
+		case !chosen:
+		case to > g.End:
+			return nil, &operr.Error{
+				Kind: operr.Invalid, Text: fmt.Sprintf("%s ends at offset %d, before the requested offset %d",
+					g.TopicPartition, g.End, to),
+				Advice: humanize.Command("`kctl topic describe %s --partitions`", g.Topic) + " shows the start and end offsets",
+			}
+		case to > g.Start:
+			rows = append(rows, TrimRow{g, to, ops.Planned})
+		default:
+			rows = append(rows, TrimRow{g, g.Start, ops.Unchanged})
+		}
+	}
+	return rows, nil
+}
+
+func trim(ctx context.Context, c ops.Client, rows []TrimRow) error {
+	offsets := kadm.Offsets{}
+	for _, r := range rows {
+		if r.Status == ops.Planned {
+			offsets.AddOffset(r.Topic, r.Partition, r.NewStart, -1)
+		}
+	}
+	trimmed, _ := c.DeleteRecords(ctx, offsets) // each partition has its error
+	var errs []error
+	for i, r := range rows {
+		switch outcome, sent := trimmed[r.TopicPartition]; {
+		case outcome.Err != nil:
+			rows[i].Status, rows[i].NewStart = ops.Failed, r.Start
+			errs = append(errs, operr.Wrap(r.String(), outcome.Err))
+		case sent:
+			rows[i].Status, rows[i].NewStart = ops.Done, outcome.Start
+		}
+	}
+	return operr.Join(errs...)
+}
+
+// freedByTrim says how much space a trim will free, and when.
+func freedByTrim(ctx context.Context, c ops.Client, topic string, rows []TrimRow) string {
+	starts := map[int32]int64{}
+	for _, r := range rows {
+		if r.NewStart > r.Start {
+			starts[r.Partition] = r.NewStart
+		}
+	}
+	const rule = "; a segment is deleted only when all of its records have been trimmed"
+	switch freed, known := ops.FreedBytes(ctx, c, topic, starts); {
+	case !known:
+		return "cannot determine how much disk space this frees" + rule
+	case freed == 0:
+		return "this frees no space" + rule
+	default:
+		return "this frees " + humanize.Size(freed) + " per replica after file.delete.delay.ms (default 1m), or " +
+			"immediately if the disk is nearly full"
+	}
+}

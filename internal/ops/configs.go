@@ -1,0 +1,226 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/ops/operr"
+	"github.com/karstlog/karst/internal/util/humanize"
+)
+
+// Resource identifies the owner of a set of configs.
+type Resource struct {
+	Kind kmsg.ConfigResourceType
+	Name string // empty for the cluster-wide broker defaults
+}
+
+var ResourceKinds = []struct {
+	Word  string
+	Kind  kmsg.ConfigResourceType
+	scope config.Scope
+}{
+	{"topic", kmsg.ConfigResourceTypeTopic, config.ScopeTopic},
+	{"broker", kmsg.ConfigResourceTypeBroker, config.ScopeBroker},
+	{"group", kmsg.ConfigResourceTypeGroupConfig, config.ScopeGroup},
+	{"client-metrics", kmsg.ConfigResourceTypeClientMetrics, config.ScopeClientMetrics},
+}
+
+// TopicResource names the settings of a topic.
+func TopicResource(name string) Resource { return Resource{kmsg.ConfigResourceTypeTopic, name} }
+
+// BrokerResource names the settings of one broker.
+func BrokerResource(id int32) Resource {
+	return Resource{kmsg.ConfigResourceTypeBroker, fmt.Sprint(id)}
+}
+
+// BrokerDefaults names the settings of all brokers.
+func BrokerDefaults() Resource { return Resource{Kind: kmsg.ConfigResourceTypeBroker} }
+
+func (r Resource) String() string {
+	for _, k := range ResourceKinds {
+		if k.Kind == r.Kind {
+			return k.Word + " " + cmp.Or(r.Name, "default")
+		}
+	}
+	return r.Name
+}
+
+func (r Resource) Scope() config.Scope {
+	for _, k := range ResourceKinds {
+		if k.Kind == r.Kind {
+			return k.scope
+		}
+	}
+	return 0
+}
+
+// Source is how DescribeConfigs names a value that was set on the resource itself.
+func (r Resource) Source() kmsg.ConfigSource {
+	switch {
+	case r.Kind == kmsg.ConfigResourceTypeTopic:
+		return kmsg.ConfigSourceDynamicTopicConfig
+	case r.Kind == kmsg.ConfigResourceTypeBroker && r.Name == "":
+		return kmsg.ConfigSourceDynamicDefaultBrokerConfig
+	case r.Kind == kmsg.ConfigResourceTypeBroker:
+		return kmsg.ConfigSourceDynamicBrokerConfig
+	case r.Kind == kmsg.ConfigResourceTypeGroupConfig:
+		return kmsg.ConfigSourceGroupConfig
+	}
+	return kmsg.ConfigSourceClientMetricsConfig
+}
+
+// Describe asks for the named settings, or for all when keys is nil.
+func (r Resource) Describe(keys []string) *kmsg.DescribeConfigsRequest {
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	res := kmsg.NewDescribeConfigsRequestResource()
+	res.ResourceType, res.ResourceName, res.ConfigNames = r.Kind, r.Name, keys
+	req.Resources = append(req.Resources, res)
+	return req
+}
+
+// ConfigRow is a setting as a broker shows it.
+type ConfigRow struct {
+	Resource  Resource
+	Key       string
+	Value     *string // nil: null, or hidden because it is secret
+	Source    kmsg.ConfigSource
+	ReadOnly  bool
+	Sensitive bool
+}
+
+// SourceName returns kctl's name for a config source.
+func SourceName(s kmsg.ConfigSource) string {
+	switch s {
+	case kmsg.ConfigSourceDefaultConfig:
+		return "default"
+	case kmsg.ConfigSourceStaticBrokerConfig:
+		return "static"
+	case kmsg.ConfigSourceDynamicDefaultBrokerConfig:
+		return "dynamic-default"
+	case kmsg.ConfigSourceDynamicBrokerConfig, kmsg.ConfigSourceDynamicTopicConfig,
+		kmsg.ConfigSourceDynamicBrokerLoggerConfig, kmsg.ConfigSourceClientMetricsConfig, kmsg.ConfigSourceGroupConfig:
+		return "dynamic"
+	}
+	return "unknown"
+}
+
+// ConfigRows describes a resource's configs. A request about a broker goes to that broker.
+func (c Client) ConfigRows(ctx context.Context, r Resource, keys []string) ([]ConfigRow, error) {
+	req := r.Describe(keys)
+	var resp *kmsg.DescribeConfigsResponse
+	if r.Kind == kmsg.ConfigResourceTypeBroker && r.Name != "" {
+		id, _ := strconv.Atoi(r.Name)
+		ids, err := c.Brokers(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if !slices.Contains(ids, int32(id)) {
+			return nil, &operr.Error{
+				Kind: operr.NotFound, Text: fmt.Sprintf("broker %d is not a live broker; the live brokers are %s",
+					id, humanize.IDs(ids)),
+			}
+		}
+		kresp, err := c.Kafka.Broker(id).RetriableRequest(ctx, req)
+		if err != nil {
+			return nil, err
+		}
+		resp = kresp.(*kmsg.DescribeConfigsResponse)
+	} else {
+		var err error
+		if resp, err = req.RequestWith(ctx, c.RequestorFor(c.Kafka)); err != nil {
+			return nil, err
+		}
+	}
+	out, err := ConfigRowsOf(resp)
+	if err != nil {
+		return nil, operr.Wrap(r.String(), err)
+	}
+	out = append(out, unsetThrottles(r, keys, out)...)
+	slices.SortFunc(out, func(a, b ConfigRow) int { return strings.Compare(a.Key, b.Key) })
+	return out, nil
+}
+
+// unsetThrottles returns the defaults of the throttles that a broker has left out of its rows.
+func unsetThrottles(r Resource, keys []string, rows []ConfigRow) (unset []ConfigRow) {
+	if r.Kind != kmsg.ConfigResourceTypeBroker || r.Name == "" {
+		return nil
+	}
+	for _, key := range config.ThrottleRates() {
+		listed := slices.ContainsFunc(rows, func(row ConfigRow) bool { return row.Key == key })
+		if !listed && (keys == nil || slices.Contains(keys, key)) {
+			v, _ := new(config.Layers).BrokerValue(key)
+			unset = append(unset, ConfigRow{Resource: r, Key: key, Value: &v.Text, Source: kmsg.ConfigSourceDefaultConfig})
+		}
+	}
+	return unset
+}
+
+// ConfigRowsOf converts a DescribeConfigs response into one row for each setting.
+func ConfigRowsOf(resp *kmsg.DescribeConfigsResponse) ([]ConfigRow, error) {
+	var out []ConfigRow
+	for _, res := range resp.Resources {
+		if err := operr.FromCode(res.ErrorCode, res.ErrorMessage); err != nil {
+			return nil, err
+		}
+		for _, c := range res.Configs {
+			out = append(out, ConfigRow{Resource{res.ResourceType, res.ResourceName}, c.Name, c.Value, c.Source, c.ReadOnly, c.IsSensitive})
+		}
+	}
+	return out, nil
+}
+
+// ChangedOnly keeps what was set on the resource itself.
+func ChangedOnly(rows []ConfigRow) []ConfigRow {
+	return slices.DeleteFunc(slices.Clone(rows), func(r ConfigRow) bool { return r.Source != r.Resource.Source() })
+}
+
+// Canonical converts a valid value of a known option, such as "7d", to Kafka's form. Other values are left for the broker to validate.
+func Canonical(scope config.Scope, name, value string) string {
+	if o, ok := config.Lookup(scope, name); ok {
+		if v, err := o.Canonical(value); err == nil {
+			return v
+		}
+	}
+	return value
+}
+
+// Hidden is printed in place of a value that is secret, or that the brokers withhold.
+const Hidden = "[hidden]"
+
+// DisplayValue returns a setting's value for printing, with secrets hidden.
+func (r Resource) DisplayValue(key string, value *string) *string {
+	o, known := config.Lookup(r.Scope(), key)
+	if value != nil && *value != "" && (known && o.Sensitive || !known && LooksSecret(key)) {
+		return new(Hidden)
+	}
+	return value
+}
+
+func LooksSecret(key string) bool {
+	return slices.ContainsFunc([]string{"password", "secret", ".token"}, func(end string) bool { return strings.HasSuffix(key, end) })
+}
+
+// BrokerValues returns the values of some settings of a broker, or nil if the broker does not answer
+// or the user may not read them.
+func (c Client) BrokerValues(ctx context.Context, id int32, settings ...string) map[string]string {
+	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
+	defer cancel()
+	resp, err := BrokerResource(id).Describe(settings).RequestWith(ctx, Optional(c.Kafka.Broker(int(id))))
+	if err != nil || len(resp.Resources) == 0 || resp.Resources[0].ErrorCode != 0 {
+		return nil
+	}
+	values := map[string]string{}
+	for _, s := range resp.Resources[0].Configs {
+		if s.Value != nil {
+			values[s.Name] = *s.Value
+		}
+	}
+	return values
+}

@@ -1,0 +1,133 @@
+package groupops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/operr"
+	"github.com/karstlog/karst/internal/util/humanize"
+)
+
+func ChangesByGroup(changes []OffsetChange) map[string][]*OffsetChange {
+	out := map[string][]*OffsetChange{}
+	for i, m := range changes {
+		out[m.Group] = append(out[m.Group], &changes[i])
+	}
+	return out
+}
+
+// RequireNoMembers returns an error if any of the groups has members. Callers use it before they
+// change the first group.
+func RequireNoMembers(ctx context.Context, c ops.Client, groups []string) error {
+	return operr.ForEach(groups, func(group string) error {
+		if n, _ := CountMembers(ctx, c, group); n > 0 { // the commit reports a group that cannot be reached
+			return hasMembersError(group, nil)
+		}
+		return nil
+	})
+}
+
+func hasMembersError(group string, cause error) error {
+	return &operr.Error{
+		Kind: operr.Precondition, Text: "group " + group + " has members, so its offsets cannot be changed",
+		Err: cause,
+		Advice: "stop the group's consumers first: " + humanize.Command("`kctl group members %s`", group) + " lists " +
+			"them, and " + humanize.Command("`kctl group wait %s --state Empty`", group) + " waits until they have " +
+			"left. To reset a running consumer group, use `kctl group reset --live`",
+	}
+}
+
+func CommitChanges(ctx context.Context, c ops.Client, changes []OffsetChange) error {
+	byGroup := ChangesByGroup(changes)
+	return operr.ForEach(slices.Sorted(maps.Keys(byGroup)), func(group string) error {
+		var first error // every move needs its status, so a failure does not end the loop
+		size := func(m *OffsetChange) int { return len(group) + len(m.Topic) + len(m.metadata) }
+		for _, some := range ops.Chunks(byGroup[group], size) {
+			first = cmp.Or(first, commitGroup(ctx, c, group, some))
+		}
+		return first
+	})
+}
+
+// commitGroup commits a group's offsets without being a member, which a coordinator allows while
+// the group has no members. It sets the status of each OffsetChange from the response.
+func commitGroup(ctx context.Context, c ops.Client, group string, changes []*OffsetChange) error {
+	offsets := kadm.Offsets{}
+	for _, m := range changes {
+		offsets.Add(kadm.Offset{Topic: m.Topic, Partition: m.Partition, At: m.To, LeaderEpoch: m.epoch, Metadata: m.metadata})
+	}
+	var resp kadm.OffsetResponses
+	share := changes[0].share
+	if !share {
+		share, _ = isShare(ctx, c, group) // the coordinator rejects a commit for the wrong type
+	}
+	err := retryCoordinator(ctx, func() (err error) {
+		if share {
+			resp, err = alterShareOffsets(ctx, c, group, offsets)
+		} else {
+			resp, err = c.Admin.CommitOffsets(ctx, group, offsets)
+		}
+		return cmp.Or(err, resp.Error())
+	})
+	for _, m := range changes {
+		m.restored = m.restored || share
+		m.MarkSucceeded("done")
+		r, ok := resp.Lookup(m.Topic, m.Partition)
+		if own := operr.ItemError(ok, r.Err, err); own != nil {
+			m.Status, m.Note, err = "failed", operr.Text(own), cmp.Or(err, own)
+		}
+	}
+	if errors.Is(err, kerr.UnknownMemberID) || errors.Is(err, kerr.IllegalGeneration) || errors.Is(err, kerr.RebalanceInProgress) ||
+		errors.Is(err, kerr.StaleMemberEpoch) || errors.Is(err, kerr.NonEmptyGroup) {
+		return hasMembersError(group, err)
+	}
+	return operr.Wrap("group "+group, err)
+}
+
+// Commit gives groups new offsets, and sets the status of each move. A dry run only warns of
+// members, since people plan a reset before they stop their consumers.
+func Commit(c ops.Client, changes []OffsetChange) ops.Change {
+	groups := slices.Sorted(maps.Keys(ChangesByGroup(changes)))
+	return ops.Change{
+		DryRun: func(ctx context.Context) error {
+			if err := RequireNoMembers(ctx, c, groups); err != nil {
+				c.Warn("%s", err)
+			}
+			warnOfUnseenConsumers(ctx, c, groups)
+			for i := range changes {
+				changes[i].MarkSucceeded(ops.Planned)
+			}
+			return nil
+		},
+		Apply: func(ctx context.Context) error {
+			if err := RequireNoMembers(ctx, c, groups); err != nil {
+				return err
+			}
+			warnOfUnseenConsumers(ctx, c, groups)
+			return CommitChanges(ctx, c, changes)
+		},
+	}
+}
+
+// warnOfUnseenConsumers names a group for which a consumer that is no member has just committed. Only
+// Karst reports that. A change of many groups does not ask.
+func warnOfUnseenConsumers(ctx context.Context, c ops.Client, groups []string) {
+	if len(groups) != 1 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, min(ops.ResponseTimeout, c.Timeout/4))
+	defer cancel()
+	p, err := storedProgress(ctx, c.Optionally(), groups[0])
+	if a := p.Activity; err == nil && !a.Joined && a.RanMs > 0 && p.AtMs-a.LastMs < time.Minute.Milliseconds() {
+		c.Warn("a consumer with manual partition assignment committed offsets for group %s in the last minute; if it "+
+			"is still running, it will ignore and overwrite the new offsets", groups[0])
+	}
+}

@@ -1,0 +1,213 @@
+package groupops
+
+import (
+	"context"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/internal/group/lag"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// manyGroups is the number of groups above which one measurement of the whole cluster is cheaper than asking for each.
+const manyGroups = 100
+
+// FillTotals finds the total lag of groups. It takes the lag from the brokers' read model where it
+// can, and measures the other groups through Kafka's protocol. That is needed with Apache Kafka, or
+// a leader that does not answer.
+func FillTotals(ctx context.Context, c ops.Client, groups []ConsumerGroup) error {
+	var lags kctlmsg.Lags
+	if len(groups) > manyGroups {
+		coordinator := ops.Optional(c.Broker(groups[0].Coordinator))
+		lags, _ = kctlmsg.GroupLags.Call(ctx, coordinator, kctlmsg.LagsRequest{Progress: true})
+		if lags.LeftOut > 0 {
+			addOmittedGroups(ctx, c, &lags, groups)
+		}
+		explainFromLags(lags, groups)
+	}
+	var rest []ConsumerGroup
+	var at []int
+	for i := range groups {
+		g := &groups[i]
+		if total, ok := lags.Groups[g.ID]; ok { // one row stands for all partitions
+			sum, now := lag.At(0, 0, total.Lag), c.Now()
+			sum.Next.Timestamp = now.UnixMilli() - total.TimeLagMs
+			g.Topics, g.Partitions = total.Topics, make([]GroupPartition, 1)
+			g.Partitions[0].setPosition(sum, now)
+		} else {
+			rest, at = append(rest, *g), append(at, i)
+		}
+	}
+	meter := LagMeter{TotalsOnly: true}
+	_, err := meter.fillPartitions(ctx, c, rest) // a list does not wait for a slow coordinator
+	for j, i := range at {
+		if err != nil && rest[j].Diagnosis == nil { // or it would seem to have nothing to read
+			rest[j].Diagnosis = []health.Diagnosis{
+				{Reason: health.ReasonUnknown, Severity: health.Info, Text: "The group's lag could not be measured."},
+			}
+		}
+		groups[i] = rest[j]
+	}
+	return err
+}
+
+// addOmittedGroups asks the coordinators by name for the groups that their budget has not reached.
+func addOmittedGroups(ctx context.Context, c ops.Client, lags *kctlmsg.Lags, groups []ConsumerGroup) {
+	const perRequest = 500
+	byCoordinator := map[int32][]string{}
+	for _, g := range groups {
+		if _, measured := lags.Groups[g.ID]; !measured {
+			byCoordinator[g.Coordinator] = append(byCoordinator[g.Coordinator], g.ID)
+		}
+	}
+	for id, names := range byCoordinator {
+		for some := range slices.Chunk(names, perRequest) {
+			q := kctlmsg.LagsRequest{Progress: true, Groups: some}
+			more, err := kctlmsg.GroupLags.Call(ctx, c.Kafka.Broker(int(id)), q)
+			if err != nil {
+				break // the caller measures them through Kafka's protocol
+			}
+			maps.Copy(lags.Groups, more.Groups)
+			lags.Progress = append(lags.Progress, more.Progress...)
+		}
+	}
+}
+
+// total combines a figure of the CountedPartitions partitions. It leaves out the offsets of deleted topics.
+func (g *ConsumerGroup) total(value func(GroupPartition) int64) (t lag.Total) {
+	for _, p := range g.CountedPartitions() {
+		if p.at != nil {
+			t.Add(value(p))
+		} else if p.exists {
+			t.Add(lag.Unknown)
+		}
+	}
+	return t
+}
+
+// Lag sums the partitions' differences of offsets. It is nil if it is unknown; see lag.Total.
+func (g *ConsumerGroup) Lag() *int64 {
+	return ifKnown(g.total(func(p GroupPartition) int64 { return p.at.OffsetLag() }).Sum())
+}
+
+// EffectiveLag is Lag without the offsets before each next record that hold nothing for the group.
+// Verdicts go by this figure.
+func (g *ConsumerGroup) EffectiveLag() *int64 {
+	return ifKnown(g.total(func(p GroupPartition) int64 { return p.at.Behind() }).Sum())
+}
+
+// DueLag is Behind without the records that wait as a share group's settings order. Alarms go by it.
+func (g *ConsumerGroup) DueLag() *int64 {
+	return ifKnown(g.total(func(p GroupPartition) int64 { return p.at.Behind() - p.at.Waiting() }).Sum())
+}
+
+// Waiting counts a share group's records that are unfinished and not due, or is nil like Lag.
+func (g *ConsumerGroup) Waiting() *int64 {
+	return ifKnown(g.total(func(p GroupPartition) int64 { return orUnknown(p.Waiting) }).Sum())
+}
+
+// Discarded counts the records that a share group has given up, or is nil like Lag.
+func (g *ConsumerGroup) Discarded() *int64 {
+	return ifKnown(g.total(func(p GroupPartition) int64 { return orUnknown(p.Discarded) }).Sum())
+}
+
+// DiscardedIsUpperBound reports whether Discarded is an upper bound; see kctlmsg.DiscardedRecords.IsUpperBound.
+func (g *ConsumerGroup) DiscardedIsUpperBound() bool {
+	return slices.ContainsFunc(g.Partitions, func(p GroupPartition) bool { return p.upperBound })
+}
+
+// TimeLag returns the largest time lag in seconds, or nil like Lag. It omits the partitions that
+// lag.CountsInTimeLag excludes.
+func (g *ConsumerGroup) TimeLag() *float64 { return secondsIfKnown(g.ages().Max()) }
+
+func (g *ConsumerGroup) ages() lag.Total {
+	counts := g.countsInTimeLag()
+	return g.total(func(p GroupPartition) int64 {
+		switch {
+		case !counts(p):
+			return 0
+		case p.TimeLag == nil:
+			return lag.Unknown
+		}
+		return int64(math.Round(*p.TimeLag * 1000))
+	})
+}
+
+// UntimedLag counts the records of Behind that are in the partitions which TimeLag omits.
+func (g *ConsumerGroup) UntimedLag() (records int64) {
+	counts := g.countsInTimeLag()
+	for _, p := range g.CountedPartitions() {
+		if p.at != nil && !counts(p) {
+			records += max(0, p.at.Behind())
+		}
+	}
+	return records
+}
+
+func (g *ConsumerGroup) countsInTimeLag() func(GroupPartition) bool {
+	offsets, _ := g.countOffsets()
+	return func(p GroupPartition) bool {
+		return lag.CountsInTimeLag(p.Committed != nil, len(g.Members), offsets[p.Topic])
+	}
+}
+
+// countOffsets counts the committed offsets in existing partitions.
+func (g *ConsumerGroup) countOffsets() (inTopic map[string]int, inGroup int) {
+	inTopic = map[string]int{}
+	for _, p := range g.Partitions {
+		if p.exists && p.Committed != nil {
+			inTopic[p.Topic]++
+			inGroup++
+		}
+	}
+	return inTopic, inGroup
+}
+
+// Unmeasured counts the partitions whose lag is unknown, and so is missing from the total.
+func (g *ConsumerGroup) Unmeasured() int {
+	unresponsive, beyond := g.unmeasured()
+	return unresponsive + beyond
+}
+
+func (g *ConsumerGroup) unmeasured() (unresponsive, beyond int) {
+	for _, p := range g.CountedPartitions() {
+		if p.at == nil && p.exists {
+			unresponsive++
+		} else if p.at != nil && p.at.BeyondLogEnd() {
+			beyond++
+		}
+	}
+	return unresponsive, beyond
+}
+
+// UnmeasuredText describes the Unmeasured partitions in words.
+func (g *ConsumerGroup) UnmeasuredText() string {
+	var where []string
+	unresponsive, beyond := g.unmeasured()
+	if unresponsive > 0 {
+		where = append(where, humanize.Count(unresponsive, "partition")+" whose leader did not respond")
+	}
+	if beyond > 0 {
+		where = append(where, humanize.Count(beyond, "partition")+" whose log ends before the committed offset")
+	}
+	return strings.Join(where, " and ")
+}
+
+// Uncertainty says why the group may be further behind than its figures show, in words that follow its
+// name. It is empty if Behind is known in full, and with inTime, if TimeLag is too.
+func (g *ConsumerGroup) Uncertainty(inTime bool) string {
+	switch {
+	case g.Unmeasured() > 0:
+		return "has an unknown lag in " + g.UnmeasuredText()
+	case g.EffectiveLag() == nil:
+		return "has no committed offsets"
+	case inTime && g.ages().Partial():
+		return "has an unknown time lag (its next record has no timestamp, or cannot be read)"
+	}
+	return ""
+}

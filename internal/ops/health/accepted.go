@@ -1,0 +1,109 @@
+package health
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/karstlog/karst/internal/util/humanize"
+)
+
+// Operators accept findings in the setting karst.findings.accepted. Its entries are ID, or
+// ID:SUBJECT. Each broker reports them with its own description, so whoever examines the cluster
+// has the list without a further request or permission.
+
+// sanitizeSubject spells a subject so that it survives a list with commas, a chat and a shell.
+func sanitizeSubject(subject string) string {
+	return strings.Join(strings.FieldsFunc(Finding{Subject: subject}.baseSubject(), func(r rune) bool {
+		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("._-/:=", r)
+	}), " ")
+}
+
+// AcceptEntry returns the entry that accepts the findings with an id and a subject.
+func AcceptEntry(id, subject string) string { return id + ":" + sanitizeSubject(subject) }
+
+// AcceptCommand returns the command that accepts the findings with an id and any of the subjects.
+func AcceptCommand(id string, subjects []string) string {
+	var words []string
+	for _, subject := range subjects {
+		words = append(words, humanize.ShellQuote(sanitizeSubject(subject)))
+	}
+	if slices.ContainsFunc(subjects, func(s string) bool { return strings.HasPrefix(sanitizeSubject(s), "-") }) {
+		id = "-- " + id
+	}
+	return "`kctl notify accept " + id + " " + strings.Join(slices.Compact(words), " ") + "`"
+}
+
+// AcceptDigests returns entries in the form of kctlmsg.Node.Accepted. The result is never nil.
+func AcceptDigests(entries []string) []string {
+	out := make([]string, len(entries))
+	for i, entry := range entries {
+		if id, subject, ok := strings.Cut(entry, ":"); ok {
+			entry = AcceptEntry(id, subject)
+		}
+		sum := sha256.Sum256([]byte(entry))
+		out[i] = hex.EncodeToString(sum[:8])
+	}
+	return out
+}
+
+// ExactSubject is the subject with the error and the user of a refusal. Whoever accepts that is
+// still told when another application fails in the same topic.
+func (f Finding) ExactSubject() string { return strings.TrimSpace(f.baseSubject() + " " + f.Kind) }
+
+// idsAcceptedTogether returns the ids that share their entries with id, including id itself.
+func idsAcceptedTogether(id string) []string {
+	if slices.Contains(stalledGroupIDs, id) { // the id changes as members come and go
+		return stalledGroupIDs
+	}
+	return []string{id}
+}
+
+// ChecksAcceptedAs returns the checks whose findings an entry with the given id can accept.
+func ChecksAcceptedAs(id string) []Check {
+	return slices.DeleteFunc(append(Checks(), ProductionChecks()...), func(c Check) bool {
+		return !slices.Contains(idsAcceptedTogether(id), c.ID)
+	})
+}
+
+// AcceptEntries lists the entries that accept the finding.
+func (f Finding) AcceptEntries() []string {
+	entries := []string{f.ID}
+	for _, id := range idsAcceptedTogether(f.ID) {
+		entries = append(entries, AcceptEntry(id, f.Subject), AcceptEntry(id, f.ExactSubject()))
+		if f.Group != "" && len(f.errorStreaks) == 0 { // among refusals, a bare name is a topic's
+			entries = append(entries, AcceptEntry(id, f.Group))
+		}
+	}
+	return entries
+}
+
+// MarkAccepted sets Accepted in the findings of one examination. A critical effect is told through
+// its cause, so that cause cannot be accepted either.
+func (c Cluster) MarkAccepted(found []Finding) {
+	listed := map[string]bool{}
+	for _, n := range c.Nodes {
+		for _, digest := range n.Accepted {
+			listed[digest] = true
+		}
+	}
+	if len(listed) == 0 {
+		return
+	}
+	critical := slices.DeleteFunc(slices.Clone(found), func(f Finding) bool { return f.Severity != Critical })
+	for i, f := range found {
+		found[i].Accepted = f.Severity != Critical &&
+			slices.ContainsFunc(AcceptDigests(f.AcceptEntries()), func(digest string) bool { return listed[digest] }) &&
+			!slices.ContainsFunc(critical, func(effect Finding) bool { return effect.IsCausedBy(f) })
+	}
+}
+
+// Label is the severity as people are shown it.
+func (f Finding) Label() string {
+	if f.Accepted {
+		return "accepted"
+	}
+	return string(f.Severity)
+}

@@ -1,0 +1,344 @@
+// Package health turns a snapshot of a cluster into findings.
+//
+// Every rule about a cluster's health stands here once. Package ops gathers the snapshot, and
+// `kctl doctor`, `kctl cluster health`, the console and the metrics only show the findings, so they
+// cannot disagree. A finding's id is released: scripts select by it.
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// Severity says how urgent a finding is.
+type Severity string
+
+// The severities, the most urgent first.
+const (
+	Critical Severity = "critical" // data or service is at risk now
+	Warning  Severity = "warning"  // data or service will be at risk
+	Info     Severity = "info"     // worth knowing
+)
+
+// Finding is a current or imminent problem.
+type Finding struct {
+	ID                     string
+	Severity               Severity
+	Subject, Evidence, Fix string
+
+	// Topic is the topic that the texts name, if any. Setting says that the texts show a setting's
+	// value. Redact goes by these, by Group and by Names.
+	Topic   string
+	Setting bool
+	Mirror  string // the mirror that it is about, if any
+	Group   string // the group that it is about, if any
+	// Names are the further topics, groups and transactional ids that the texts name.
+	Names []Resource
+	// Cause names the absent or impaired brokers, or the bad links, that have caused this finding,
+	// if any. It may also be the id of the finding that explains this one. See IsNested.
+	Cause string
+	// Kind tells apart the incidents with one id and subject, such as the refusals of two users.
+	Kind string
+	// Accepted says that the operators know of it and want no alarm. It is never set if Critical.
+	Accepted bool
+	// Weakness says that the cluster works, but is not protected as a security review would ask.
+	Weakness bool
+	// Loss says that a group has lost records, which a summary must mention even if it is only Info.
+	Loss bool
+	// For is how long the problem is known to have lasted. It is 0 if the check cannot tell.
+	For time.Duration
+	// Pause is about how long a problem that shows only now and then has been seen to stay away.
+	Pause time.Duration
+
+	unhealthy    bool           // see UnhealthyFindings
+	brokers      []int32        // the finding follows from these, if each has a root finding; may hold networkCauseID
+	root         bool           // it reports what is wrong with brokers[0]
+	ownFix       bool           // Fix says more than to start or repair those brokers
+	needsSpaceOn []int32        // a full disk on these brokers explains it; see groupUnderFullDisks
+	supersededBy []string       // see withoutSuperseded
+	errorStreaks []mergedStreak // see groupUnderKnownCauses
+	missingParts SnapshotParts  // see LeavesUnchecked
+}
+
+// Check is the rule that produces the findings with one id.
+type Check struct {
+	ID, Doc string
+	Needs   SnapshotParts
+	run     func(*Snapshot) []Finding
+	// recheckDelay is the time until the second snapshot, if the check needs one. It may be nil.
+	recheckDelay func(*Snapshot) time.Duration
+}
+
+// Checks lists all checks, in the order of their findings.
+func Checks() []Check {
+	return slices.Concat([]Check{
+		{"no-controller", "the cluster has no controller (the metadata log has no leader)", 0, noController, nil},
+		{"voters-missing", "brokers are still being added as voters to the metadata quorum", 0, votersMissing, nil},
+		{"certificate-refused", "TLS handshakes between brokers are rejected", 0, handshakesRejected, nil},
+		{brokerDownID, "brokers that are down, fenced or not responding", PartTopics, brokersDown, nil},
+		{"broker-crashing", "brokers that restart repeatedly without a clean shutdown", 0, brokersCrashing, nil},
+		{"broker-impaired", "brokers that are partially unreachable or extremely slow", 0, brokersImpaired, impairmentRecheckDelay},
+		{"link-impaired", "network links between brokers that are down or losing packets", 0, linksImpaired, nil},
+		{
+			"leader-cut-off", "partition leaders that cannot serve clients because their followers are unreachable",
+			0, leadersCutOff, nil,
+		},
+		{
+			"gossip-unreachable", "brokers whose gossip port is unreachable from other brokers",
+			PartLogs, gossipUnreachable, gossipRecheckDelay,
+		},
+		{BrokerSilentID, "live brokers that do not report the state of their partition logs", PartLogs, brokersSilent, nil},
+		{drainingID, "draining brokers, which do not lead partitions or join ISRs", 0, draining, nil},
+		{"election-waits", "unavailable brokers that block leader elections", 0, electionWaits, nil},
+		{"dir-offline", "log directories that are offline after an I/O error", 0, dirProblemCheck(kctlmsg.DirOffline), nil},
+		{"dir-stalled", "log directories whose disk is not responding", 0, dirProblemCheck(kctlmsg.DirStalled), nil},
+		{"dir-full", "log directories that reject writes because the disk is full", 0, dirProblemCheck(kctlmsg.DirFull), nil},
+		{"replicas-offline", "brokers with offline replicas", 0, replicasOffline, nil},
+		{"metadata-stalled", "brokers that cannot write their metadata log", 0, metadataStalled, nil},
+		{"metadata-lag", "brokers whose copy of the cluster metadata is out of date", 0, metadataLag, metadataRecheckDelay},
+		{"several-clusters", "the bootstrap addresses belong to different clusters", 0, severalClusters, nil},
+		{
+			"broker-alone", "a broker has formed a single-node cluster, although it expects other brokers", 0, brokersAlone,
+			nil,
+		},
+		{
+			"foreign-cluster", "a --join address belongs to a different cluster, or another cluster sends gossip",
+			0, foreignCluster, nil,
+		},
+		{
+			"cluster-level", "brokers that block an upgrade of the cluster level (like Kafka's metadata.version)",
+			0, levelHeldBack, nil,
+		},
+		{"settings-differ", "retention or durability defaults that differ between brokers", PartLogs, settingsDiffer, nil},
+		{"clock-skew", "brokers whose clocks differ from the majority by more than 5 s", PartLogs, clockSkew, nil},
+		{"notify-differs", "webhook or heartbeat URLs that are set on only some brokers", 0, notifyDiffers, nil},
+		{"certificate-expired", "ports whose certificate or CA has expired", 0, eachCertificate(certificateExpired), nil},
+		{"certificate-invalid", "ports whose certificate fails verification", 0, eachCertificate(certificateInvalid), nil},
+		{
+			"certificate-renewal-rejected", "ports whose new certificate files were rejected",
+			0, eachCertificate(renewalRejected), nil,
+		},
+		{"certificate-expiring", "ports whose certificate or CA expires soon", 0, eachCertificate(certificateExpiring), nil},
+		{"certificate-issuer-unknown", "certificates that clients may not trust", 0, eachCertificate(issuerUnknown), nil},
+		{"certificate-weak", "certificates with a weak key or signature", 0, eachCertificate(certificateWeak), nil},
+		{"certificate-client-expiring", "client certificates that expire soon", 0, clientsExpiring, nil},
+		{
+			"certificate-client-untrusted", "connected clients whose CA was removed from the trust store",
+			0, clientsUntrusted, nil,
+		},
+		{"crl-outdated", "listeners whose certificate revocation lists are invalid or out of date", 0, crlOutdated, nil},
+		{
+			"listener-unusable", "an advertised host is empty, a wildcard address or not a valid host name",
+			PartTopics, unusableListeners, nil,
+		},
+		{"disk-filling", "log directories that are nearly full or filling up quickly", PartDisks, disksFilling, diskRecheckDelay},
+		{"sync-overdue", "disks that do not flush records within the configured flush interval", 0, syncsOverdue, nil},
+		{"disk-size-unknown", "file systems that do not report their size", 0, diskSizeUnknown, nil},
+		{recordsLostID, "data loss reports that have not been dismissed", PartLogs, recordsLost, nil},
+		{"stray-logs", "stray logs (partition logs no longer in use) that still occupy disk space", PartLogs, strayLogs, nil},
+		{"log-damaged", "replicas with corrupt logs", PartLogs | PartTopics, logsCorrupt, nil},
+		{"readers-stuck", "consumers that are stuck at lost or corrupt records", PartLogs, consumersStuck, nil},
+		{"log-unopened", "replicas whose logs cannot be opened", PartLogs, logsFailedToOpen, nil},
+		{"replicas-differ", "replicas whose records differ from the leader's", PartLogs | PartTopics, replicasDiffer, nil},
+		{
+			"replica-ahead", "committed records that exist on an in-sync follower but are missing on the leader",
+			PartLogs, replicasAhead, nil,
+		},
+		{
+			"leader-behind-archive", "partition leaders that must first download missing records from the object store",
+			PartLogs, leadersBehindArchive, nil,
+		},
+		{"background-failing", "coordinators and background tasks that are failing", PartLogs, backgroundFailures, nil},
+		{"memory-over-limit", "brokers whose memory usage stays above their limit", PartLogs, memoryOverLimit, nil},
+		{"dropped-early", "transactional ids and producer state that exceed their memory budget", PartLogs, evictedEarly, nil},
+		{"registry-full", "the schema registry has used at least 75% of its capacity", PartLogs, registryFull, nil},
+		{"retention-held", "logs whose retention or compaction is blocked", PartLogs | PartTopics, cleanupBlocked, nil},
+		{"hanging-transaction", "open transactions that no coordinator will complete", PartTransactions, hangingTxns, hangingRecheckDelay},
+		{"policy-unknown", "imported or mirrored topics whose cleanup policy is unknown", PartLogs, unknownPolicies, nil},
+		{
+			"retention-raised", "topics whose retention was extended by a restore and has not been reset",
+			PartLogs, raisedRetention, nil,
+		},
+		{"data-outside-volume", "data that will be lost when the broker's container is removed", PartLogs, outsideVolume, nil},
+		{
+			"setting-outdated", "settings that still behave as they did in an older version of Karst",
+			PartLogs, settingsOutdated, nil,
+		},
+		{"leaderless", "partitions without a leader", PartTopics, leaderless, nil},
+		{
+			"under-min-isr", "partitions below min.insync.replicas, which reject writes with acks=all", PartTopics, underMinISR,
+			nil,
+		},
+		{"under-replicated", "replicas that stay out of sync", PartTopics, underReplicated, isrRecheckDelay},
+		{
+			"requests-failing", "requests that have been failing for at least a minute because of a cluster problem",
+			0, requestsFailing, nil,
+		},
+		{
+			"clients-refused", "requests that have been rejected for at least a minute due to a client error or a limit",
+			0, clientsRejected, nil,
+		},
+		{
+			"connections-refused", "connections or authentication attempts that have been rejected for at least a minute",
+			0, connectionsRejected, nil,
+		},
+		{requestsDeniedID, "authorization failures of authenticated users in the last hour", 0, requestsDenied, nil},
+		{"unbalanced", "brokers that hold much less than their share of the data or replicas", PartBalance, unbalanced, nil},
+		{"balance-paused", "automatic balancing (karst.balance=auto) is needed but paused", PartBalance, balancePaused, nil},
+		{"single-replica", "topics with a single replica, which one disk failure would destroy", PartTopics, singleReplica, nil},
+		{"two-replicas", "topics with only two replicas", PartTopics, twoReplicas, nil},
+		{
+			lowMinISRID, "topics with min.insync.replicas=1, where an acks=all write may reach only one replica",
+			PartTopics, lowMinISR, nil,
+		},
+		{"rack-shared", "partitions with too many replicas in one rack", PartTopics, rackShared, nil},
+		{"rack-holds-quorum", "a rack whose failure would leave the cluster without a controller", 0, rackHoldsQuorum, nil},
+		{"too-few-brokers", "topics with more replicas than there are brokers", PartTopics, tooFewBrokers, nil},
+		{"no-slack", "topics where one broker failure blocks writes with acks=all", PartTopics, minISRAtReplicaCount, nil},
+		{
+			"unclean-elections", "topics that allow unclean leader election, which can lose acknowledged records",
+			PartTopics, uncleanElections, nil,
+		},
+		{"group-trouble", "groups that are blocked, stalled, falling behind or losing records", PartGroups, groupProblems, nil},
+		{
+			groupStoppedID, "groups whose consumers have stopped while new records arrive",
+			PartGroups, groupsWithDiagnosis(groupStoppedID), nil,
+		},
+		{
+			groupLostID, "groups that missed records because the records were deleted before being consumed",
+			PartGroups, groupsWithDiagnosis(groupLostID), nil,
+		},
+		{
+			offsetsExpiringID, "groups that still have records to consume, but whose committed offsets expire soon",
+			PartGroups, groupsWithDiagnosis(offsetsExpiringID), nil,
+		},
+		{
+			recordsDiscardedID, "records discarded by a share group without being written to a dead-letter topic",
+			PartGroups, groupsWithDiagnosis(recordsDiscardedID), nil,
+		},
+		{deadLettersUnusableID, "share groups whose dead-letter topic is unusable", PartGroups, groupsWithDiagnosis(deadLettersUnusableID), nil},
+		{recordsFailingID, "share groups that send all their records to the dead-letter topic", PartGroups, groupsWithDiagnosis(recordsFailingID), nil},
+		{
+			"groups-left-out", "groups whose lag is not monitored because the cluster has too many groups",
+			PartGroups, groupsLeftOut, nil,
+		},
+	}, MirrorChecks(), ArchiveChecks(), securityChecks(), []Check{
+		{"not-checked", "checks that could not be completed, and why", 0, func(*Snapshot) []Finding { return nil }, nil},
+	})
+}
+
+// RunChecks runs checks and returns their findings, the most urgent first. A part that one of them
+// needs and the snapshot lacks is reported as NotCheckedID.
+func RunChecks(s *Snapshot, checks []Check) []Finding {
+	found, _ := s.runChecks(checks, s.ungatheredGaps(checks))
+	return found
+}
+
+// QuickCheck returns the findings that a survey alone shows. It can bring only bad news: most checks
+// need more, so an empty result does not mean that all is well.
+func QuickCheck(c Cluster, now time.Time) []Finding {
+	found, _ := (&Snapshot{Cluster: c, Taken: now}).runChecks(Checks(), nil)
+	return found
+}
+
+// runChecks also returns the ids of the checks whose input a failure has left incomplete.
+func (s *Snapshot) runChecks(checks []Check, more []DataGap) (found []Finding, unchecked map[string]bool) {
+	gaps, unchecked := slices.Concat(s.Gaps, more), map[string]bool{}
+	for _, c := range checks {
+		unchecked[c.ID] = s.hasIncompleteInput(gaps, c)
+		for _, f := range c.run(s) {
+			f.ID = cmp.Or(f.ID, c.ID) // the finding about a gap has its own id
+			if f.ID == NotCheckedID && f.Severity != Info {
+				unchecked[c.ID] = true
+			}
+			if f.Topic == kctlmsg.HiddenName {
+				f = c.forHiddenTopic(f)
+			}
+			found = append(found, f)
+		}
+	}
+	s.addNamesOfGroups(found)
+	found = append(withoutSuperseded(found), s.gapFindings(gaps)...)
+	s.attributeToCertificates(found)
+	SortFindings(found)
+	found = groupUnderKnownCauses(groupUnderFullDisks(s.groupUnderCauses(found)))
+	s.MarkAccepted(found)
+	return found, unchecked
+}
+
+// forHiddenTopic rewrites a finding about a topic that the user may not describe, of which the
+// broker has reported only the kind. The check's own texts would show zeros as partition and
+// offsets, and advise commands for a topic without a name.
+func (c Check) forHiddenTopic(f Finding) Finding {
+	what, permissions := "describe", "Describe"
+	if c.Needs&PartTransactions != 0 { // a Deny of Read hides them too
+		what, permissions = "describe or read", "Describe and Read"
+	}
+	f.Topic, f.Subject = "", theCluster
+	f.Evidence = c.summary() + ", in a topic that you are not authorized to " + what
+	f.Fix = "ask a user with " + permissions + " permission on all topics to run `kctl doctor`"
+	return f
+}
+
+// SortFindings puts a missing controller first, then faulty brokers and links with their consequences, and
+// then the most urgent findings. Otherwise it keeps the order.
+func SortFindings(found []Finding) {
+	order := []Severity{Critical, Warning, Info}
+	worst := map[string]int{} // by id
+	for _, f := range found {
+		if i, ok := worst[f.ID]; f.ID != "" && (!ok || slices.Index(order, f.Severity) < i) {
+			worst[f.ID] = slices.Index(order, f.Severity)
+		}
+	}
+	rank := func(f Finding) int {
+		if f.ID == noControllerID || f.Cause == noControllerID {
+			return -2
+		}
+		if severity, ok := worst[f.Cause]; ok { // effects stay below the finding that explains them
+			return severity
+		}
+		if f.root || f.Cause != "" {
+			return -1
+		}
+		return slices.Index(order, f.Severity)
+	}
+	slices.SortStableFunc(found, func(a, b Finding) int { return cmp.Compare(rank(a), rank(b)) })
+}
+
+// MostSevere returns the first critical finding, or else the first warning that is not accepted.
+func MostSevere(found []Finding) (_ Finding, ok bool) {
+	for _, severity := range []Severity{Critical, Warning} {
+		if i := slices.IndexFunc(found, func(f Finding) bool { return f.Severity == severity && !f.Accepted }); i >= 0 {
+			return found[i], true
+		}
+	}
+	return Finding{}, false
+}
+
+// Inputs returns the parts from which the finding's check makes it.
+func (f Finding) Inputs() SnapshotParts { return checksByID()[f.ID].Needs }
+
+// UnhealthyFindings returns the findings that make a cluster unhealthy: a broker, a disk or a replica does
+// not do its work. Rolling restarts wait until these are gone, so risks that need an operator's
+// decision are not among them. A slow broker or a bad link is listed only if it causes a reason.
+func UnhealthyFindings(c Cluster) []Finding {
+	found := QuickCheck(c, time.Time{})
+	var causes []int32
+	for _, f := range found {
+		if f.unhealthy {
+			causes = append(causes, f.brokers...)
+		}
+	}
+	return slices.DeleteFunc(found, func(f Finding) bool {
+		return !f.unhealthy && (!f.root || !slices.Contains(causes, f.brokers[0]))
+	})
+}
+
+const theCluster = "the cluster"
+
+// BrokerSubject is how the subject of a finding about a broker begins.
+func BrokerSubject(id int32) string { return fmt.Sprint("broker ", id) }

@@ -1,0 +1,89 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/util/humanize"
+)
+
+// NotifyDiffersID is the id of the finding that only some brokers have an address for notifications.
+const NotifyDiffersID = "notify-differs"
+
+// brokersByAddress splits the brokers by whether they have one of the addresses. Those that do not
+// say so are in neither list.
+func (s *Snapshot) brokersByAddress(setting string) (with, without []int32) {
+	for _, m := range s.Members() {
+		switch n := m.Node.Notify; {
+		case n == nil:
+		case setting == config.NotifyURL && n.Webhook, setting == config.HeartbeatURL && n.Heartbeat:
+			with = append(with, m.ID)
+		default:
+			without = append(without, m.ID)
+		}
+	}
+	return with, without
+}
+
+func notifyDiffers(s *Snapshot) (out []Finding) {
+	for _, setting := range []string{config.NotifyURL, config.HeartbeatURL} {
+		if with, without := s.brokersByAddress(setting); len(with) > 0 && len(without) > 0 {
+			out = append(out, Finding{
+				Severity: Warning, Subject: setting,
+				Evidence: fmt.Sprintf("the URL is set on %s, but not on %s; notifications stop whenever a broker "+
+					"without the URL becomes the controller",
+					BrokerList(with), BrokerList(without)),
+				Fix: "set the URL on every broker, and restart the brokers one at a time",
+			})
+		}
+	}
+	return out
+}
+
+// noNotifications is only Info, because Prometheus may do the same job. It warns if there is
+// nothing to scrape either.
+func noNotifications(s *Snapshot) (out []Finding) {
+	mayAlert := func(m Member) bool { n := m.Node.Notify; return n == nil || n.Webhook || !n.NoMetrics }
+	if members := s.Members(); len(members) > 0 && !slices.ContainsFunc(members, mayAlert) {
+		return []Finding{{
+			Severity: Warning, Subject: config.NotifyURL,
+			Evidence: "no webhook is configured, and no broker has an HTTP port for Prometheus, so problems will not " +
+				"trigger any alert",
+			Fix: "set the webhook URL or karst.http.addr on every broker; see docs/monitoring.md",
+		}}
+	}
+	for _, address := range []struct{ setting, effect string }{
+		{config.NotifyURL, "the cluster does not send alerts for its findings"},
+		{config.HeartbeatURL, "no external service receives a heartbeat from the cluster"},
+	} {
+		if with, without := s.brokersByAddress(address.setting); len(with) == 0 && len(without) > 0 {
+			out = append(out, Finding{
+				Severity: Info, Subject: address.setting, Evidence: "the URL is not set, so " + address.effect,
+				Fix: "unless you use Prometheus alerts, set the URL on every broker; see docs/monitoring.md",
+			})
+		}
+	}
+	return out
+}
+
+// LostQuorumFinding is the finding no-controller as a broker makes it by itself, without an examination.
+// handshake is the TLS error of its connections to another broker, if any.
+func LostQuorumFinding(broker int32, reached []int32, lasted time.Duration, handshake string) Finding {
+	others := "this broker cannot reach any other broker, so it may be isolated from an otherwise healthy cluster"
+	if len(reached) > 0 {
+		others = "this broker can still reach " + BrokerList(slices.Sorted(slices.Values(reached)))
+	}
+	fix := startMajorityAdvice
+	if handshake != "" {
+		others = "this broker's TLS handshake with another broker is rejected: " + handshake
+		fix = fixHandshakesAdvice
+	}
+	return Finding{
+		ID: noControllerID, Severity: Critical, Subject: theCluster, For: lasted, Fix: fix,
+		Evidence: fmt.Sprintf("broker %d has been unable to reach a controller for %s, and partition leaders cannot "+
+			"be elected without one; %s",
+			broker, humanize.Duration(lasted), others),
+	}
+}

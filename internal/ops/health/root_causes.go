@@ -1,0 +1,273 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// A broker that is down or impaired, or a bad link, makes partitions leaderless and replicas late.
+// Those findings keep their ids, since scripts select by them. But they are listed below the root
+// finding, which is about the broker or the link, and CountRootCauses does not count them.
+
+// networkCauseID stands among the ids of brokers for the links that no impaired broker explains.
+const networkCauseID = kctlmsg.NeitherBroker
+
+// certificateCauseID stands among them for the links whose TLS handshakes are refused.
+const certificateCauseID = networkCauseID - 1
+
+const brokerDownID, noControllerID = "broker-down", "no-controller"
+
+// quorumLossCauses lists the voters that do not answer, if their absence leaves the cluster without a
+// controller. If the voters are not known, all brokers count as voters.
+func (c Cluster) quorumLossCauses() (ids []int32) {
+	voters := c.Voters()
+	for _, m := range c.Members() {
+		votes := slices.ContainsFunc(voters, func(v kctlmsg.RaftServer) bool { return v.Broker == m.ID })
+		if !m.Responded && (votes || len(voters) == 0) {
+			ids = append(ids, m.ID)
+		}
+	}
+	if c.Controller >= 0 || 2*len(ids) < cmp.Or(len(voters), len(c.Brokers)) {
+		return nil
+	}
+	return ids
+}
+
+// isImpaired reports whether an entry of Finding.brokers needs a repair, and not a start.
+func (c Cluster) isImpaired(id int32) bool {
+	_, ok := c.impairment(id)
+	return ok || id == networkCauseID || id == certificateCauseID
+}
+
+// isolationCauses lists what parts a broker from others: its own impairment, theirs, or networkCauseID.
+func (c Cluster) isolationCauses(id int32) (causes []int32) {
+	if b, ok := c.impairment(id); ok && isUnreachableOrBehind(b) {
+		return []int32{id}
+	}
+	impairments, _ := c.Impairments()
+	for _, l := range impairments.Links {
+		if l.Involves(id) {
+			causes = append(causes, l.Blamed)
+		}
+	}
+	return causes
+}
+
+// outOfSyncCause returns who keeps a replica out of a partition's ISR. A healthy follower is not to blame
+// for its link to the leader, or for a leader that is out of touch.
+func (s *Snapshot) outOfSyncCause(p Partition, replica int32) int32 {
+	if p.Leader < 0 || s.isImpaired(replica) || !s.alive(replica) {
+		return replica
+	}
+	if b, ok := s.impairment(p.Leader); ok && isUnreachableOrBehind(b) {
+		return p.Leader
+	}
+	impairments, _ := s.Impairments()
+	for _, l := range impairments.Links {
+		if l.Involves(replica) && l.Involves(p.Leader) {
+			return l.Blamed
+		}
+	}
+	return replica
+}
+
+// outOfSyncCauses is outOfSyncCause for all replicas of some partitions that are not in sync.
+func (s *Snapshot) outOfSyncCauses(t Topic, indexes []int32) (ids []int32) {
+	for _, p := range t.Partitions {
+		if _, listed := slices.BinarySearch(indexes, p.Index); !listed {
+			continue
+		}
+		for _, id := range p.Replicas {
+			if p.Leader < 0 || !slices.Contains(p.ISR, id) {
+				ids = append(ids, s.outOfSyncCause(p, id))
+			}
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
+// causesForCount lists the faulty brokers and links, if they have enough replicas to explain that n
+// partitions are in trouble.
+func (c Cluster) causesForCount(n int) (ids []int32) {
+	links := c.unexplainedLinks()
+	for _, m := range c.Members() {
+		if m.Replicas > 0 && (m.Broker.State == "fenced" || c.isImpaired(m.ID)) {
+			ids, n = append(ids, m.ID), n-m.Replicas
+		} else if slices.ContainsFunc(links, func(l kctlmsg.ImpairedLink) bool { return l.Involves(m.ID) }) {
+			ids, n = append(ids, networkCauseID), n-m.Replicas
+		}
+	}
+	if n > 0 {
+		return nil
+	}
+	return ids
+}
+
+// causeText names the sorted entries of Finding.brokers.
+func causeText(ids []int32) string {
+	switch {
+	case ids[0] == certificateCauseID && len(ids) == 1:
+		return "the certificates"
+	case ids[0] == certificateCauseID && ids[1] == networkCauseID && len(ids) > 2:
+		return BrokerList(ids[2:]) + ", the network and the certificates"
+	case ids[0] == certificateCauseID:
+		return causeText(ids[1:]) + " and the certificates"
+	case ids[0] != networkCauseID:
+		return BrokerList(ids)
+	case len(ids) == 1:
+		return "the network"
+	}
+	return BrokerList(ids[1:]) + " and the network"
+}
+
+// fixForEffect is the fix of a consequence. It never says to start a broker that runs.
+func (c Cluster) fixForEffect(ids []int32) string {
+	if slices.ContainsFunc(ids, c.isImpaired) || slices.ContainsFunc(ids, c.hasResponded) {
+		return "resolve the other findings about " + causeText(ids)
+	}
+	return "start " + causeText(ids)
+}
+
+// groupUnderCauses moves each finding that follows from root findings below the last of those.
+func (c Cluster) groupUnderCauses(found []Finding) []Finding {
+	roots := map[int32]bool{}
+	for _, f := range found {
+		if f.root {
+			roots[f.brokers[0]] = true
+		}
+	}
+	var out, rest []Finding
+	below := map[int32][]Finding{}
+	for _, f := range found {
+		ids := slices.Compact(slices.Sorted(slices.Values(f.brokers)))
+		if !f.root && len(ids) > 0 && !slices.ContainsFunc(ids, func(id int32) bool { return !roots[id] }) {
+			f.Cause = causeText(ids)
+		}
+		if !f.root && !f.ownFix && (f.Cause != "" || slices.ContainsFunc(ids, c.isImpaired)) {
+			f.Fix = c.fixForEffect(ids)
+		}
+		switch {
+		case f.IsNested():
+			below[slices.Max(ids)] = append(below[slices.Max(ids)], f)
+		case f.Cause != "":
+			out = append(out, f)
+		default:
+			rest = append(rest, f)
+		}
+	}
+	for _, f := range rest {
+		out = append(out, f)
+		if f.root {
+			out = append(out, below[f.brokers[0]]...)
+		}
+	}
+	return out
+}
+
+const dirFullID = "dir-full"
+
+// unknownBroker stands in Finding.needsSpaceOn for a broker that is not known.
+const unknownBroker = -1
+
+// groupUnderFullDisks moves the effects of full disks below the last of those disks. Their own advice
+// would be to bring back brokers that run.
+func groupUnderFullDisks(found []Finding) []Finding {
+	full := map[int32]bool{}
+	for _, f := range found {
+		if f.ID == dirFullID {
+			full[f.needsSpaceOn[0]], full[unknownBroker] = true, true
+		}
+	}
+	follows := func(f Finding) bool {
+		return f.ID != dirFullID && slices.ContainsFunc(f.needsSpaceOn, func(id int32) bool { return full[id] })
+	}
+	stopsCommits := slices.ContainsFunc(found, func(f Finding) bool {
+		return f.ID == "under-min-isr" && f.Topic == metadata.OffsetsTopic && follows(f)
+	})
+	var rest, effects []Finding
+	at := 0
+	for _, f := range found {
+		if f.Cause == "" && (follows(f) || stopsCommits && f.NeedsAttention() && slices.Contains(stalledGroupIDs, f.ID)) {
+			f.Cause, f.Fix, f.ownFix = dirFullID, "resolve the "+dirFullID+" finding", false
+			effects = append(effects, f)
+			continue
+		}
+		rest = append(rest, f)
+		if f.ID == dirFullID {
+			at = len(rest)
+		}
+	}
+	return slices.Insert(rest, at, effects...)
+}
+
+// IsNested reports whether the finding is listed below the findings about its Cause. The finding about
+// a missing controller is listed first instead, because without a controller all other findings may
+// be out of date.
+func (f Finding) IsNested() bool { return f.Cause != "" && f.ID != noControllerID }
+
+// IsCausedBy reports whether the finding is an effect of another one of the same examination.
+func (f Finding) IsCausedBy(cause Finding) bool {
+	switch {
+	case f.Cause == "" || cause.Cause != "":
+		return false
+	case cause.root:
+		return slices.Contains(f.brokers, cause.brokers[0])
+	}
+	return f.Cause == cause.ID
+}
+
+// IsRoot reports whether the finding is about a broker or link, below which its consequences stand.
+func (f Finding) IsRoot() bool { return f.root }
+
+// DisplayFix is Fix, unless that only repeats the advice of the finding's cause.
+func (f Finding) DisplayFix() string {
+	if f.Cause != "" && !f.ownFix {
+		return ""
+	}
+	return f.Fix
+}
+
+// CountRootCauses counts the findings that follow from no other.
+func CountRootCauses(found []Finding) (n int) {
+	for _, f := range found {
+		n += oneIf(f.Cause == "")
+	}
+	return n
+}
+
+// Outages are the findings about brokers that are down or impaired and about bad links, with their
+// consequences.
+// Losses that nobody has dismissed come with them.
+func Outages(c Cluster) []Finding {
+	return slices.DeleteFunc(QuickCheck(c, time.Time{}), func(f Finding) bool {
+		return !f.root && f.ID != recordsLostID && (f.Cause == "" || f.Cause == dirFullID || !f.unhealthy)
+	})
+}
+
+// StaleWarning says why the cluster's description may be old. It is empty if there is a controller.
+func (c Cluster) StaleWarning() string {
+	if c.Controller >= 0 {
+		return ""
+	}
+	text := fmt.Sprintf("the cluster has no controller, so metadata cannot be changed; the information shown is "+
+		"the last state known to broker %d", c.RespondingBroker)
+	if c.ContactMs > 0 {
+		text += ", as of " + humanize.Duration(time.Duration(c.ContactMs)*time.Millisecond) + " ago"
+	}
+	if voters := len(c.Voters()); voters > 0 {
+		text += fmt.Sprintf(" (%d of %d voters responded)", c.LiveVoters(), voters)
+	}
+	return text
+}
+
+func (c Cluster) hasResponded(id int32) bool {
+	_, ok := c.Nodes[id]
+	return ok
+}

@@ -1,0 +1,143 @@
+package health
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// SnapshotParts is a set of the optional parts of a Snapshot, each of which costs requests to gather. The
+// field Cluster is always filled.
+type SnapshotParts uint8
+
+// The parts.
+const (
+	PartTopics       SnapshotParts = 1 << iota // Listeners and Topics
+	PartLogs                                   // Logs and Silent
+	PartDisks                                  // Disks and Growth; Karst's brokers report both in the Cluster
+	PartTransactions                           // Hanging
+	PartMirrors                                // MirrorStatus
+	PartStore                                  // Archive
+	PartBalance                                // Balance
+	PartGroups                                 // Groups
+
+	AllParts SnapshotParts = 1<<iota - 1
+)
+
+// partNames says what each part holds, in their order.
+var partNames = [...]string{
+	"topics", "logs", "disks", "transactions", "mirrors", "the object store", "the balance of the brokers", "groups",
+}
+
+// Snapshot is what was gathered about a cluster.
+type Snapshot struct {
+	Cluster            // empty for Apache Kafka
+	Taken   time.Time  // on the gatherer's clock
+	Live    []Listener // the brokers that Metadata lists, by id
+	Topics  []Topic    // those that the user may describe, by name
+	Logs    []kctlmsg.DescribeLogsResponse
+	Silent  map[int32]string // why a live broker did not describe its logs
+	Disks   []Disk           // of Apache Kafka
+	Growth  bool             // the part Disks was asked for, so the brokers' reports of growth count
+	Crowded []LowSpaceDisk   // see LowSpaceDisks
+	Hanging []kctlmsg.OpenTxn
+	Groups  []kctlmsg.GroupProgress // those that the user may describe
+	Gaps    []DataGap
+
+	// Gathered are the parts that were asked for. Gaps says what of them is missing.
+	Gathered SnapshotParts
+
+	GroupsLeftOut, LiveGroupsLeftOut int // see kctlmsg.Lags
+	UnsureGroups                     []string
+
+	MirrorStatus []kctlmsg.Mirror
+	Archive      ArchiveReports
+	Balance      kctlmsg.BalanceStatus
+	// Later is a second snapshot, taken after a pause, or nil. Checks use it to rule out problems
+	// that end by themselves.
+	Later *Snapshot
+}
+
+// Listener is the address that a live broker advertises.
+type Listener struct {
+	Broker int32
+	Host   string
+	Port   int32
+}
+
+// Topic is a topic with the settings that the checks read.
+type Topic struct {
+	Name       string
+	Internal   bool
+	Partitions []Partition
+	// The settings are zero if the user may not describe them. MinISR is the configured value, also
+	// where that exceeds the number of replicas.
+	MinISR          int
+	MinISRIsDefault bool
+	Unclean         bool
+	CleanupPolicy   string
+}
+
+// Partition is the placement of a partition. Adding and Removing are those of a running reassignment.
+type Partition struct {
+	Index, Leader                   int32
+	Replicas, ISR, Adding, Removing []int32
+}
+
+// Disk is the space of a log directory, in bytes.
+type Disk struct {
+	Broker        int32
+	Path          string
+	Total, Usable int64
+}
+
+// Used is the used share, from 0 to 1.
+func (d Disk) Used() float64 {
+	if d.Total <= 0 {
+		return 0
+	}
+	return 1 - float64(d.Usable)/float64(d.Total)
+}
+
+// RecheckDelay returns after which pause the second snapshot, Later, should be gathered for the
+// checks. It is 0 if they need none.
+func (s *Snapshot) RecheckDelay(checks []Check) (delay time.Duration) {
+	for _, c := range checks {
+		if c.recheckDelay != nil {
+			delay = max(delay, c.recheckDelay(s))
+		}
+	}
+	return delay
+}
+
+// SettleTime is how long a replica, the metadata or a marker may be late without being reported.
+const SettleTime = 2 * time.Second
+
+func recheckIf(suspect bool) time.Duration {
+	if suspect {
+		return SettleTime
+	}
+	return 0
+}
+
+// latest returns the second snapshot if there is one, and otherwise s.
+func (s *Snapshot) latest() *Snapshot {
+	if s.Later != nil {
+		return s.Later
+	}
+	return s
+}
+
+func (s *Snapshot) topic(name string) Topic {
+	byName := func(t Topic, name string) int { return strings.Compare(t.Name, name) }
+	if i, ok := slices.BinarySearchFunc(s.Topics, name, byName); ok {
+		return s.Topics[i]
+	}
+	return Topic{Name: name}
+}
+
+func (s *Snapshot) alive(id int32) bool {
+	return slices.ContainsFunc(s.Live, func(l Listener) bool { return l.Broker == id })
+}

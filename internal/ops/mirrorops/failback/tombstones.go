@@ -1,0 +1,137 @@
+package failback
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/internal/ops/mirrorops/rawlog"
+	"github.com/karstlog/karst/internal/ops/operr"
+)
+
+// Compaction removes a tombstone after delete.retention.ms, and a key that was deleted here would
+// then keep its old value at the source. No setting tells whether that has happened, because
+// settings change. So the keys of both logs are compared, and the missing tombstones are made
+// again. Each takes a local offset at which there is no record to send; its original has left one.
+// They are thus sent like any other record, and the progress marks and the translation of offsets
+// hold. mirror.KeyComparison cannot find these keys: it pairs records by their offsets, which
+// differ between the two logs once a record has been sent back.
+
+// maxKeyBytes limits the memory for the keys of one partition. More keys take more passes.
+const maxKeyBytes = 32 << 20
+
+// keyOverhead is about what a map needs for an entry besides the key.
+const keyOverhead = 64
+
+// RemovedTombstones returns the sorted keys that have a value at the source, but were deleted here
+// by a tombstone that is not among the records still to be sent below end. Locate must come first.
+func (p *PartitionSender) RemovedTombstones(ctx context.Context, end int64) (keys []string, _ error) {
+	if !p.Compacted {
+		return nil, nil
+	}
+	if whole, err := p.isUncompacted(ctx, end); whole || err != nil {
+		return nil, operr.Wrap("failed to read records from this cluster", err)
+	}
+	values := rawlog.NewKeyTable[string, int64](p.keyBytes, func(key string) int { return len(key) + keyOverhead })
+	for more := true; more; more = values.NextPass() {
+		err := rawlog.NewCursor(p.Source, 0, p.at.source).Each(ctx, func(r *rawlog.Record) {
+			switch {
+			case !r.Committed() || r.Key == nil:
+			case r.Value == nil:
+				values.Delete(string(r.Key))
+			default:
+				values.Put(string(r.Key), r.Offset)
+			}
+		})
+		if err != nil {
+			return nil, operr.Wrap("failed to read keys from the source", err)
+		}
+		deleted, err := p.deletedLocally(ctx, values.Entries, end)
+		if err != nil {
+			return nil, operr.Wrap("failed to read keys from this cluster", err)
+		}
+		keys = append(keys, deleted...)
+	}
+	slices.Sort(keys)
+	return keys, nil
+}
+
+// isUncompacted reports whether nothing that was written since the cut-over has been removed,
+// neither from this replica nor from those that earlier runs have read. That spares reading both
+// logs whole.
+func (p *PartitionSender) isUncompacted(ctx context.Context, end int64) (bool, error) {
+	var present, passed int64
+	err := rawlog.NewCursor(p.Local, p.CutoverOffset, end).Each(ctx, func(r *rawlog.Record) {
+		present++
+		if r.Committed() && r.Offset < p.at.local {
+			passed++
+		}
+	})
+	return present >= end-p.CutoverOffset && passed == p.Sent(), err
+}
+
+// deletedLocally returns those keys of values that have no value here, and no record left to send. A
+// key whose value lies below the local start was removed by retention or a trim, and not deleted.
+func (p *PartitionSender) deletedLocally(ctx context.Context, values map[string]int64, end int64) ([]string, error) {
+	deleted := maps.Clone(values)
+	in := rawlog.NewCursor(p.Local, 0, end)
+	err := in.Each(ctx, func(r *rawlog.Record) {
+		switch offset, atSource := values[string(r.Key)]; {
+		case !atSource || !r.Committed() || r.Key == nil:
+		case r.Value != nil || r.Offset >= p.at.local:
+			delete(deleted, string(r.Key))
+		default:
+			deleted[string(r.Key)] = offset
+		}
+	})
+	maps.DeleteFunc(deleted, func(_ string, offset int64) bool { return offset < in.Start })
+	return slices.Collect(maps.Keys(deleted)), err
+}
+
+// outgoingRecords yields the records to send: the committed ones of the local log, and between them a
+// tombstone for each of some keys.
+type outgoingRecords struct {
+	in               *rawlog.Cursor
+	next, end        int64          // the offsets that are not passed yet
+	ahead            *rawlog.Record // read from in, and not yielded yet
+	deleted          []string
+	timestamp        int64   // of the tombstones
+	tombstoneOffsets []int64 // the offsets that the tombstones have taken
+}
+
+// nextRecord returns nil at the end.
+func (o *outgoingRecords) nextRecord(ctx context.Context) (r *rawlog.Record, err error) {
+	if o.ahead == nil {
+		if o.ahead, err = nextCommitted(ctx, o.in); err != nil {
+			return nil, operr.Wrap("failed to read records from this cluster", err)
+		}
+	}
+	taken := o.end
+	if o.ahead != nil {
+		taken = o.ahead.Offset
+	}
+	switch {
+	case len(o.deleted) > 0 && o.next < taken:
+		r = &rawlog.Record{Offset: o.next, Timestamp: o.timestamp, Key: []byte(o.deleted[0])}
+		o.deleted, o.tombstoneOffsets = o.deleted[1:], append(o.tombstoneOffsets, o.next)
+	case o.ahead != nil:
+		r, o.ahead = o.ahead, nil
+	default:
+		return nil, nil
+	}
+	o.next = r.Offset + 1
+	return r, nil
+}
+
+// unsentTombstonesError names the keys for whose tombstones no offset was left. That happens only if an
+// earlier run has passed those offsets, with another replica or an earlier release.
+func unsentTombstonesError(keys []string) error {
+	const named = 10
+	return &operr.Error{
+		Kind: operr.Precondition,
+		Text: fmt.Sprintf("the source still has values for keys that were deleted from this cluster (%d in total): "+
+			"%.100q; cancel the failback, and produce new tombstones for those keys in this cluster",
+			len(keys), keys[:min(len(keys), named)]),
+	}
+}

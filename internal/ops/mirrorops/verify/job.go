@@ -1,0 +1,344 @@
+package verify
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/mirror"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/mirrorops"
+	"github.com/karstlog/karst/internal/ops/mirrorops/rawlog"
+	"github.com/karstlog/karst/internal/ops/operr"
+	"github.com/karstlog/karst/internal/util/timeutil"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// All that is no record reaches the copy by polls, some seconds late, and may change all the time.
+// Two clusters in use would thus never be equal at one moment. So each such subject is looked at
+// again and again, and only what has differed in every look until the wait is over is reported.
+
+// Subject is a kind of thing that is compared.
+type Subject string
+
+// The subjects.
+const (
+	Records       Subject = "records"
+	TopicSettings Subject = "topic-settings"
+	GroupOffsets  Subject = "group-offsets"
+	GroupSettings Subject = "group-settings"
+	ACLs          Subject = "acls"
+	Quotas        Subject = "quotas"
+	NotMirrored   Subject = "missing"
+)
+
+// Text names the subject in a sentence.
+func (s Subject) Text() string {
+	return map[Subject]string{
+		Records: "records", TopicSettings: "topic settings", GroupOffsets: "group offsets",
+		GroupSettings: "group settings", ACLs: "ACLs", Quotas: "quotas",
+		NotMirrored: "resources that clients need but the mirror does not copy",
+	}[s]
+}
+
+// maxFindings is how many findings a row describes.
+const maxFindings = 20
+
+// Job compares a mirror's copies with its source.
+type Job struct {
+	rawlog.Clusters
+	Mirror   kctlmsg.Mirror // with the topics that are to be compared
+	Settings mirror.Settings
+	Selects  func(topic string) bool // the topics of the source that must have a copy
+	Patterns []string                // those with which the user has chosen topics, if any
+}
+
+// finding is a kctlmsg.MirrorFinding with its identity from one look to the next.
+type finding struct {
+	kctlmsg.MirrorFinding
+	key string
+}
+
+// compareFunc compares one subject once. It returns errNothingToCompare if the source has no such things.
+type compareFunc func(context.Context) ([]finding, error)
+
+var errNothingToCompare error = &operr.Error{Kind: operr.Precondition, Text: "there is nothing to compare"}
+
+// Run compares everything. It waits for the copies of new topics and partitions for up to wait, and
+// then for as long again for the copy to catch up with what the source holds at that moment. It
+// returns a row for each partition, and at least one for each other subject that the source has.
+func (j Job) Run(ctx context.Context, wait time.Duration) ([]Row, error) {
+	uncopied, err := j.awaitMirrorTopics(ctx, wait)
+	if err != nil {
+		return nil, err
+	}
+	deadline, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	var records []Row
+	var reading sync.WaitGroup
+	reading.Go(func() { records = compareTopics(ctx, j.Clusters, j.Mirror.Topics, wait) })
+	offsets := j.newOffsetCheck()
+	subjects, found := j.compareSubjects(ctx, deadline.Done(), offsets)
+	reading.Wait()
+	if offsets.heldByRecords { // those records have arrived by now, so the offsets must follow
+		deadline, cancel := context.WithTimeout(ctx, wait)
+		defer cancel()
+		found[GroupOffsets], _ = compareUntilStable(ctx, deadline.Done(), GroupOffsets, offsets.compare)
+	}
+	rows := append(records, uncopied...)
+	for _, s := range subjects {
+		rows = append(rows, rowsOf(s, found[s])...)
+	}
+	return append(rows, j.missingRows(ctx)...), ctx.Err()
+}
+
+// Changes describes the settings, offsets, ACLs and quotas that one side has changed or removed
+// since the copy ended, and the finished jobs that the source would run again. unknown says what
+// cannot be compared. It reads no records and does not wait.
+func (j Job) Changes(ctx context.Context) (changes, unknown []string) {
+	over := make(chan struct{})
+	close(over)
+	subjects, found := j.compareSubjects(ctx, over, j.newOffsetCheck())
+	all := j.checkProcessedRecords(ctx)
+	for _, s := range subjects {
+		all = append(all, found[s]...)
+	}
+	return splitChanges(all)
+}
+
+func splitChanges(found []finding) (changes, unknown []string) {
+	for _, f := range found {
+		if f.Topic != "" {
+			f.Text = "topic " + f.Topic + ": " + f.Text
+		}
+		switch f.Kind {
+		case kctlmsg.FindingIntended:
+		case kctlmsg.FindingUnknown, kctlmsg.FindingIncomplete:
+			unknown = append(unknown, f.Text)
+		default:
+			changes = append(changes, f.Text)
+		}
+	}
+	return changes, unknown
+}
+
+// compareSubjects compares all but the records. It returns the subjects that the source has.
+func (j Job) compareSubjects(ctx context.Context, deadline <-chan struct{}, offsets *offsetCheck,
+) ([]Subject, map[Subject][]finding) {
+	subjects := []Subject{TopicSettings, GroupOffsets, GroupSettings, ACLs, Quotas}
+	comparers := map[Subject]compareFunc{
+		TopicSettings: j.checkTopicSettings, GroupOffsets: offsets.compare,
+		GroupSettings: j.checkGroupSettings, ACLs: j.checkACLs, Quotas: j.checkQuotas,
+	}
+	results, exists := make([][]finding, len(subjects)), make([]bool, len(subjects))
+	var comparing sync.WaitGroup
+	for i, s := range subjects {
+		comparing.Go(func() { results[i], exists[i] = compareUntilStable(ctx, deadline, s, comparers[s]) })
+	}
+	comparing.Wait()
+	var compared []Subject
+	found := map[Subject][]finding{}
+	for i, s := range subjects {
+		if exists[i] {
+			compared, found[s] = append(compared, s), results[i]
+		}
+	}
+	return compared, found
+}
+
+// compareUntilStable repeats a look until nothing is left that has differed in every look, or until the channel
+// deadline is closed. An error becomes a finding. exists is false if there is nothing to compare.
+func compareUntilStable(ctx context.Context, deadline <-chan struct{}, s Subject, compare compareFunc) (_ []finding, exists bool) {
+	waits := func(f finding) bool { return f.Kind == kctlmsg.FindingDiffers || f.Kind == kctlmsg.FindingIncomplete }
+	backoff := timeutil.Backoff{First: 100 * time.Millisecond, Max: time.Second}
+	var open map[string]bool
+	for n, last, complete := 0, false, false; ; n++ {
+		found, err := compare(ctx)
+		if err != nil {
+			return []finding{failureFinding("the "+s.Text(), err)}, !errors.Is(err, errNothingToCompare)
+		}
+		// Only two complete looks in a row can show that a difference is new, or is gone.
+		wasComplete := complete
+		complete = !slices.ContainsFunc(found, func(f finding) bool { return waits(f) && f.key == unreadKey })
+		if wasComplete && complete {
+			found = slices.DeleteFunc(found, func(f finding) bool { return waits(f) && !open[f.key] })
+		}
+		open = map[string]bool{}
+		for _, f := range found {
+			if waits(f) {
+				open[f.key] = true
+			}
+		}
+		if len(open) == 0 || last || ctx.Err() != nil {
+			return found, true
+		}
+		last = !timeutil.Sleep(deadline, backoff.Delay(n))
+	}
+}
+
+const unreadKey = "unread"
+
+// failureFinding is the finding about something that an error has kept from being compared.
+func failureFinding(what string, err error) finding {
+	kind := kctlmsg.FindingIncomplete
+	if operr.IsDenied(err) || operr.IsUnsupported(err) {
+		kind = kctlmsg.FindingUnknown
+	}
+	return finding{kind.Finding("not compared: %s: %s", what, operr.Text(err)), unreadKey}
+}
+
+// rowsOf returns one row for each topic that has findings, and one for the findings about no topic.
+// Without any finding it returns one row that says so.
+func rowsOf(s Subject, found []finding) (rows []Row) {
+	byTopic, topics := map[string][]finding{}, []string{}
+	for _, f := range found {
+		if byTopic[f.Topic] == nil {
+			topics = append(topics, f.Topic)
+		}
+		byTopic[f.Topic] = append(byTopic[f.Topic], f)
+	}
+	if len(topics) == 0 {
+		topics = []string{""}
+	}
+	for _, topic := range topics {
+		at := ops.TopicPartition{Topic: topic, Partition: -1}
+		rows = append(rows, Row{TopicPartition: at, Subject: s, Result: resultOf(byTopic[topic])})
+	}
+	return rows
+}
+
+// resultOf sums findings up. The gravest come first in its notes, and decide its verdict.
+func resultOf(found []finding) Result {
+	r := Result{Outcome: Equal}
+	for _, grade := range []struct {
+		kind    kctlmsg.FindingKind
+		outcome Outcome
+	}{
+		{kctlmsg.FindingDiffers, Different},
+		{kctlmsg.FindingIncomplete, Incomplete},
+		{kctlmsg.FindingUnknown, Unknown},
+		{kctlmsg.FindingChanged, Equal},
+		{kctlmsg.FindingIntended, Equal},
+	} {
+		for _, f := range found {
+			if f.Kind != grade.kind {
+				continue
+			}
+			if len(r.Notes) == 0 {
+				r.Outcome = grade.outcome
+			}
+			if f.Kind == kctlmsg.FindingDiffers {
+				r.Differences++
+			}
+			r.Notes = append(r.Notes, f.Text)
+		}
+	}
+	if more := len(r.Notes) - maxFindings; more > 0 {
+		r.Notes = append(r.Notes[:maxFindings], fmt.Sprintf("and %d more", more))
+	}
+	return r
+}
+
+// awaitMirrorTopics waits until the mirror has the source's selected topics with all their partitions,
+// and adds them to j.Mirror. It returns a row for each topic that is still missing.
+func (j *Job) awaitMirrorTopics(ctx context.Context, wait time.Duration) (uncopied []Row, _ error) {
+	var topics []kmsg.MetadataResponseTopic
+	if err := rawlog.Retry(ctx, j.Source, func(ctx context.Context) (err error) {
+		topics, err = j.Source.Topics(ctx, nil, false)
+		return err
+	}); err != nil {
+		return nil, operr.Wrap("failed to list the source's topics", err)
+	}
+	deadline, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	for {
+		missing, awaited := j.missingTopics(topics)
+		if !awaited {
+			local, err := j.Local.Topics(ctx, nil, false) // the comparison reports an error
+			awaited = err == nil && j.isOpeningPartitions(local)
+		}
+		if !awaited || !timeutil.Sleep(deadline.Done(), 200*time.Millisecond) {
+			for _, name := range missing {
+				uncopied = append(uncopied, notCompared(name, -1, errors.New("the mirror has not copied this topic")))
+			}
+			return uncopied, nil
+		}
+		if err := j.refreshStatus(ctx); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// missingTopics returns the selected topics that the mirror does not have. awaited says that a poll
+// may still add a topic or a partition.
+func (j *Job) missingTopics(source []kmsg.MetadataResponseTopic) (missing []string, awaited bool) {
+	mirrored := j.topicsByName()
+	for _, t := range source {
+		switch c, copied := mirrored[*t.Topic]; {
+		case !j.Selects(*t.Topic):
+		case !copied:
+			missing, awaited = append(missing, *t.Topic), true
+		case c.PartitionCount < len(t.Partitions) && c.State == kctlmsg.StateMirroring:
+			awaited = true
+		}
+	}
+	return missing, awaited && j.Mirror.IsMirroring()
+}
+
+// isOpeningPartitions reports whether the mirror's status has partitions that clients do not see yet. A
+// broker shows them once it has opened their logs.
+func (j *Job) isOpeningPartitions(local []kmsg.MetadataResponseTopic) bool {
+	shown := map[string]int{}
+	for _, t := range local {
+		shown[*t.Topic] = len(t.Partitions)
+	}
+	return slices.ContainsFunc(j.Mirror.Topics, func(c kctlmsg.MirrorTopic) bool {
+		return c.State == kctlmsg.StateMirroring && c.Name != kctlmsg.HiddenName && shown[c.Name] < c.PartitionCount
+	})
+}
+
+func (j *Job) refreshStatus(ctx context.Context) error {
+	wanted := j.topicsByName()
+	return rawlog.Retry(ctx, j.Local, func(ctx context.Context) error {
+		m, err := mirrorops.Client{Client: j.Local}.Status(ctx, j.Mirror.Name, false)
+		if err != nil {
+			return err
+		}
+		m.Topics = slices.DeleteFunc(m.Topics, func(t kctlmsg.MirrorTopic) bool {
+			_, had := wanted[t.Name]
+			return !had && (t.Name == kctlmsg.HiddenName || !j.Selects(t.Name))
+		})
+		j.Mirror = m
+		return nil
+	})
+}
+
+func (j Job) topicsByName() map[string]kctlmsg.MirrorTopic {
+	topics := map[string]kctlmsg.MirrorTopic{}
+	for _, t := range j.Mirror.Topics {
+		topics[t.Name] = t
+	}
+	return topics
+}
+
+// missingRows returns a row for each thing that clients will miss here.
+func (j Job) missingRows(ctx context.Context) (rows []Row) {
+	resp, err := j.askBroker(ctx, kctlmsg.CompareRequest{Missing: true, Patterns: j.Patterns})
+	if err != nil {
+		f := failureFinding(NotMirrored.Text(), err)
+		f.Kind = kctlmsg.FindingUnknown // the list never decides the outcome
+		return rowsOf(NotMirrored, []finding{f})
+	}
+	for _, m := range resp.Missing {
+		rows = append(rows, Row{
+			Topic: m.Note("").Topic, Partition: -1, Subject: NotMirrored,
+			Outcome: Missing, Notes: []string{m.String()}, Missing: []kctlmsg.MissingItem{m},
+		})
+	}
+	return rows
+}

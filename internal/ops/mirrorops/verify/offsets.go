@@ -1,0 +1,256 @@
+package verify
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/internal/group"
+	"github.com/karstlog/karst/internal/mirror"
+	"github.com/karstlog/karst/internal/mirror/sourcecluster"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/operr"
+	"github.com/karstlog/karst/internal/util/uuid"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// The copy of an offset is always a few seconds old, so it never equals that of a group which keeps
+// committing. It is right once it has reached the offset that the source had in the first look. An
+// offset that a client has committed here may differ while the group has members here.
+
+// offsetCheck compares the offsets of groups in the mirror's topics.
+type offsetCheck struct {
+	Job
+	topics map[string]kctlmsg.MirrorTopic
+	first  map[groupPartition]int64 // the source's offsets when they were first seen
+	// heldByRecords says that a look has found a source's offset beyond a running copy's records.
+	heldByRecords bool
+}
+
+type groupPartition struct {
+	group string
+	ops.TopicPartition
+}
+
+func (p groupPartition) String() string {
+	return fmt.Sprintf("group %.200q in %s", p.group, p.TopicPartition)
+}
+
+func (j Job) newOffsetCheck() *offsetCheck {
+	topics := j.topicsByName()
+	maps.DeleteFunc(topics, func(_ string, t kctlmsg.MirrorTopic) bool { return t.Deleted })
+	return &offsetCheck{Job: j, topics: topics, first: map[groupPartition]int64{}}
+}
+
+func (c *offsetCheck) compare(ctx context.Context) (found []finding, _ error) {
+	if !c.mirrorsGroups() {
+		return nil, errNothingToCompare
+	}
+	// This cluster is read first. In the other order, a copied offset could seem to be ahead.
+	here, err := c.localGroups(ctx)
+	if err != nil {
+		return nil, err
+	}
+	source, err := c.readSource(ctx, here)
+	if err != nil {
+		return nil, err
+	}
+	var origins mirror.Origins
+	if slices.ContainsFunc(c.Mirror.Topics, func(t kctlmsg.MirrorTopic) bool { return t.AdoptedAtMs != 0 }) {
+		if origins, err = c.sourceOrigins(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if source.Hidden {
+		found = append(found, missingPermission("any groups that the source's ACLs hide", "Describe on all groups"))
+	}
+	names, named := slices.Collect(maps.Keys(here)), mirror.LiteralNames(c.Mirror.Settings[mirror.GroupsInclude])
+	for _, g := range source.All {
+		names = append(names, g.ID)
+	}
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		what := fmt.Sprintf("the offsets of group %.200q", name)
+		switch ours, theirs := here[name], source.Group(name); {
+		case theirs.Denied():
+			f := missingPermission(what, "Describe on the group")
+			if slices.Contains(named, name) { // the mirror was told to copy this very group
+				f.Kind = kctlmsg.FindingIncomplete
+			}
+			found = append(found, f)
+		case theirs.Err != nil:
+			found = append(found, failureFinding(what, operr.Wrap("the source", theirs.Err)))
+		case ours.err != nil:
+			found = append(found, failureFinding(what, ours.err))
+		default:
+			found = append(found, c.compareGroup(name, theirs, ours, origins)...)
+		}
+	}
+	return found, nil
+}
+
+// readSource reads the source's groups, and has the source confirm it if it lacks an offset that
+// the mirror manages here.
+func (c *offsetCheck) readSource(ctx context.Context, here map[string]localGroup) (sourcecluster.Groups, error) {
+	q, managed, topics := c.groupQuery(), map[string][]group.TopicPartition{}, map[string]uuid.UUID{}
+	for name, g := range here {
+		for tp, lag := range g.offsets {
+			if t, mirrored := c.topics[tp.Topic]; mirrored && !t.Ended() && !localOffset(lag, t).CommittedLocally() {
+				q.Known[name] = sourcecluster.NewGroup(name, g.share)
+				managed[name] = append(managed[name], group.TopicPartition(tp))
+				topics[t.Name], _ = uuid.Parse(t.SourceID) // it is empty if the source has no ids
+			}
+		}
+	}
+	source, err := c.sourceGroups(ctx, q)
+	if err != nil {
+		return source, err
+	}
+	unconfirmed := slices.DeleteFunc(slices.Clone(source.All), func(g *sourcecluster.Group) bool {
+		isMissing := func(tp group.TopicPartition) bool { return !g.Offset(tp).IsPresent() }
+		return !q.CanConfirmAbsent(source, g) || !slices.ContainsFunc(managed[g.ID], isMissing)
+	})
+	err = c.askSource(ctx, func(ctx context.Context) (err error) {
+		if !q.ListsAllByName() { // a verdict, unlike a copy, must also doubt the permission on a prefix
+			source.Hidden, err = sourcecluster.HidesGroups(ctx, c.Source.Kafka)
+		}
+		return cmp.Or(err, q.ConfirmAbsent(ctx, c.Source.Kafka, unconfirmed, topics))
+	})
+	return source, err
+}
+
+func (c *offsetCheck) compareGroup(name string, source *sourcecluster.Group, here localGroup, origins mirror.Origins,
+) (found []finding) {
+	partitions := map[ops.TopicPartition]int64{}
+	for tp := range source.Offsets {
+		partitions[ops.TopicPartition(tp)] = 0
+	}
+	movedIn := map[string]bool{} // the topics in which a client has committed here
+	for tp, lag := range here.offsets {
+		partitions[tp] = 0
+		movedIn[tp.Topic] = movedIn[tp.Topic] || localOffset(lag, c.topics[tp.Topic]).CommittedLocally()
+	}
+	for _, tp := range ops.SortedPartitions(partitions) {
+		topic, mirrored := c.topics[tp.Topic]
+		if !mirrored {
+			continue
+		}
+		o := offsetPair{at: groupPartition{name, tp}, topic: topic, sourceBusy: source.HasMembers(), inUse: here.hasMembers}
+		o.atSource = source.Offset(group.TopicPartition(tp))
+		o.source = o.atSource.Value().Offset
+		if lag, isHere := here.offsets[tp]; isHere {
+			o.local, o.end = localOffset(lag, topic), lag.End
+		}
+		if int(tp.Partition) < len(topic.Ends) {
+			o.end = topic.Ends[tp.Partition]
+		}
+		o.movedHere = here.hasMembers || movedIn[tp.Topic]
+		if _, seen := c.first[o.at]; o.atSource.IsPresent() && !seen {
+			c.first[o.at] = o.source
+		}
+		o.first, o.readsAtSource, o.share = c.first[o.at], source.Topics[tp.Topic], here.share
+		c.heldByRecords = c.heldByRecords || o.isBeyondMirrored() && !topic.Ended()
+		copiedThere, _ := origins.Topic(tp.Topic)
+		o.wasAtSource = slices.Contains(copiedThere.Groups, name)
+		if f := o.evaluate(); f.Kind != "" {
+			found = append(found, finding{f, o.at.String()})
+		}
+	}
+	return found
+}
+
+// offsetPair is a group's offset in one partition, in both clusters.
+type offsetPair struct {
+	at    groupPartition
+	share bool
+	topic kctlmsg.MirrorTopic
+
+	atSource      mirror.Fact[mirror.Position]
+	source, first int64 // the source's offset now, and in the first look
+	readsAtSource bool  // the group has offsets in the topic at the source
+	sourceBusy    bool  // the group has members at the source
+	wasAtSource   bool  // the source has once copied the group's offsets from here
+
+	local     mirror.LocalOffset
+	end       int64 // the offset past which the mirror copies no group's offset; -1: unknown
+	inUse     bool  // the group has members here
+	movedHere bool  // it has members here, or a client has committed here in this topic
+}
+
+func localOffset(lag kctlmsg.GroupLag, topic kctlmsg.MirrorTopic) mirror.LocalOffset {
+	return mirror.OffsetHistory{
+		WrittenMillis: lag.CommittedMs, AdoptedMillis: topic.AdoptedAtMs, ByMirror: lag.Mirrored != nil && *lag.Mirrored,
+		Unread: lag.Unread,
+	}.Classify(mirror.Position{Offset: lag.Committed})
+}
+
+// evaluate returns the finding about the pair, or the zero value if there is none.
+func (o offsetPair) evaluate() kctlmsg.MirrorFinding {
+	here := o.local.Offset
+	source := mirror.SourceOffset{Offset: o.source}
+	switch {
+	case !o.local.Exists && o.topic.Ended():
+		return o.finding(kctlmsg.FindingChanged, "")
+	case !o.local.Exists:
+		return o.finding(kctlmsg.FindingDiffers, "")
+	case o.readsAtSource && !o.inUse && !o.topic.Ended() && mirror.WouldSkipRecords(source, o.local):
+		return o.finding(kctlmsg.FindingDiffers, "; "+mirror.SkipAdvice(o.at.group, o.at.Topic, o.share))
+	case !o.atSource.IsPresent():
+		return o.evaluateLocalOnly()
+	case min(o.first, o.source) <= here && here <= max(o.first, o.source):
+		return kctlmsg.MirrorFinding{}
+	case o.isBeyondMirrored() && here >= o.end:
+		return o.finding(kctlmsg.FindingIntended, "; the offset in this cluster is at the end of the copied records")
+	case o.topic.Ended():
+		return o.evaluateEnded()
+	case !mirror.MayWrite(source, o.local) || o.inUse && !mirror.WouldLosePosition(source, o.local):
+		return o.finding(kctlmsg.FindingIntended,
+			"; the group is in use in this cluster, so the mirror does not overwrite its offset")
+	case here < o.source && (o.sourceBusy || o.first != o.source || o.isBeyondMirrored()):
+		return o.finding(kctlmsg.FindingIncomplete, "; the mirror has not caught up")
+	}
+	return o.finding(kctlmsg.FindingDiffers, "")
+}
+
+func (o offsetPair) isBeyondMirrored() bool { return o.end >= 0 && o.source > o.end }
+
+// evaluateLocalOnly judges an offset that the source does not have.
+func (o offsetPair) evaluateLocalOnly() kctlmsg.MirrorFinding {
+	unconfirmed := mirror.LocalOnlyOffset{Confirmed: true, CopiedFromHere: o.wasAtSource}
+	switch {
+	case o.topic.Ended():
+		return kctlmsg.MirrorFinding{}
+	case !unconfirmed.ShouldRemove(o.local, o.movedHere):
+		return o.finding(kctlmsg.FindingIntended, "; the mirror does not delete this offset")
+	case o.atSource.IsAbsent():
+		return o.finding(kctlmsg.FindingDiffers, ", although the mirror should have deleted this offset")
+	}
+	return o.finding(kctlmsg.FindingIncomplete,
+		"; cannot confirm that the source has no offset: "+o.atSource.Err().Error())
+}
+
+// evaluateEnded judges unequal offsets in a topic whose copy has ended. They are a difference only if
+// no client has changed the offset here, and the clients have not gone back to the source.
+func (o offsetPair) evaluateEnded() kctlmsg.MirrorFinding {
+	switch {
+	case o.local.Offset > o.source:
+		return kctlmsg.MirrorFinding{}
+	case (o.local.Copied || o.local.Stale) && o.topic.State == kctlmsg.StateStopped:
+		return o.finding(kctlmsg.FindingDiffers, "")
+	}
+	return o.finding(kctlmsg.FindingChanged, "")
+}
+
+// finding describes both offsets. why continues the sentence.
+func (o offsetPair) finding(kind kctlmsg.FindingKind, why string) kctlmsg.MirrorFinding {
+	offset := func(has bool, n int64) string {
+		if has {
+			return fmt.Sprint("offset ", n)
+		}
+		return "no offset"
+	}
+	return kind.Finding("%s has %s on the source and %s in this cluster%s",
+		o.at, offset(o.atSource.IsPresent(), o.source), offset(o.local.Exists, o.local.Offset), why)
+}

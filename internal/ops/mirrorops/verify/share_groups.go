@@ -1,0 +1,48 @@
+package verify
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/karstlog/karst/internal/mirror"
+	"github.com/karstlog/karst/internal/mirror/sourcecluster"
+	"github.com/karstlog/karst/internal/ops/mirrorops/rawlog"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// checkProcessedRecords finds the jobs that this cluster's share groups have finished above their
+// start offsets. The way back can give the source only those offsets.
+func (j Job) checkProcessedRecords(ctx context.Context) []finding {
+	var groups sourcecluster.Groups
+	if err := rawlog.Retry(ctx, j.Local, func(ctx context.Context) error {
+		return sourcecluster.WithAllCoordinators(ctx, j.Local.Kafka, func() error {
+			groups = j.groupQuery().Read(ctx, j.Local.Kafka)
+			return groups.Err
+		})
+	}); err != nil {
+		return []finding{failureFinding("the acknowledged records of share groups", err)}
+	}
+	return processedRecordFindings(groups.All)
+}
+
+func processedRecordFindings(groups []*sourcecluster.Group) (found []finding) {
+	for _, g := range groups {
+		name := fmt.Sprintf("share group %.200q", g.ID)
+		if g.IsShare() && g.Err != nil {
+			found = append(found, failureFinding("the acknowledged records of "+name, g.Err))
+		}
+		for _, jobs := range mirror.Redeliveries(g.ID, g.Finished) {
+			f := kctlmsg.FindingChanged.Finding("after a failback, %s would receive about %s again on the source; to "+
+				"avoid that, first let its consumers process the remaining records in this cluster",
+				name, humanize.Count(jobs.Count, "already processed record"))
+			if jobs.Unknown {
+				f = kctlmsg.FindingUnknown.Finding("cannot determine whether %s would receive already processed "+
+					"records again after a failback: the group's lag is unknown", name)
+			}
+			f.Topic = jobs.Topics[0]
+			found = append(found, finding{MirrorFinding: f})
+		}
+	}
+	return found
+}

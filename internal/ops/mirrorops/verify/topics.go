@@ -1,0 +1,122 @@
+package verify
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/mirrorops"
+	"github.com/karstlog/karst/internal/ops/mirrorops/rawlog"
+	"github.com/karstlog/karst/internal/ops/operr"
+	"github.com/karstlog/karst/internal/util/tasks"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// workers is how many partitions are compared at once.
+const workers = 4
+
+// Row is the result of a partition's records, or of another subject. Partition is -1 for a topic
+// that could not be opened, and for the other subjects. Topic is "" if the row is about no one
+// topic.
+type Row struct {
+	ops.TopicPartition
+	Subject Subject
+	Result
+	Missing []kctlmsg.MissingItem // the one entry of a row with that verdict
+	check   *PartitionCheck
+}
+
+// compareTopics compares all partitions of some topics. For up to wait, it lets the copy catch up
+// with what the source held at the start.
+func compareTopics(ctx context.Context, sides rawlog.Clusters, topics []kctlmsg.MirrorTopic, wait time.Duration) []Row {
+	planned := make([][]Row, len(topics))
+	tasks.Each(2*workers, len(topics), func(i int) { planned[i] = planTopic(ctx, sides, topics[i]) })
+	rows := slices.Concat(planned...)
+	deadline, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	oneDone := sides.ProgressCounter(len(rows))
+	tasks.Each(workers, len(rows), func(i int) {
+		defer oneDone()
+		if r := &rows[i]; r.check != nil {
+			r.Result = r.check.Run(ctx, deadline.Done())
+		}
+	})
+	return rows
+}
+
+// notCompared is the row of a topic or partition that cannot be compared.
+func notCompared(topic string, partition int32, why error) Row {
+	return Row{
+		Topic: topic, Partition: partition,
+		Subject: Records,
+		Outcome: Incomplete, Notes: []string{"not compared: " + operr.Text(why)},
+	}
+}
+
+func planTopic(ctx context.Context, sides rawlog.Clusters, status kctlmsg.MirrorTopic) (rows []Row) {
+	if status.Deleted && status.Ended() {
+		row := notCompared(status.Name, -1, errors.New("the topic was deleted from this cluster after mirroring ended"))
+		row.Outcome = Empty
+		return []Row{row}
+	}
+	t, err := sides.Open(ctx, status)
+	if err != nil {
+		return []Row{notCompared(status.Name, -1, err)}
+	}
+	for i, source := range t.Source {
+		row := Row{TopicPartition: source.TopicPartition, Subject: Records}
+		if row.check, err = planPartition(ctx, t, i, sides.Local.Now); err != nil {
+			row = notCompared(t.Name, source.Partition, err)
+		}
+		rows = append(rows, row)
+	}
+	for _, local := range t.Local[min(len(t.Source), len(t.Local)):] {
+		row := notCompared(t.Name, local.Partition, errors.New("the source has no such partition"))
+		if mirrorops.HasEnded(status.State) {
+			row.Outcome = Empty // it was added here, after the copying
+		}
+		rows = append(rows, row)
+	}
+	return rows
+}
+
+func planPartition(ctx context.Context, t rawlog.Topic, i int, now func() time.Time) (*PartitionCheck, error) {
+	if i >= len(t.Local) {
+		return nil, errors.New("the destination has no such partition")
+	}
+	end, err := t.MirroredTo(ctx, i)
+	if err != nil {
+		return nil, err
+	}
+	var failure string
+	for _, p := range t.Partitions {
+		if int(p.Partition) == i && p.State == kctlmsg.StateFailed {
+			failure = p.Error
+		}
+	}
+	return PlanCheck(ctx, Pair{
+		Source: t.Source[i], Destination: t.Local[i], MirroredTo: end, Compacted: t.Compacted(), Failure: failure,
+		Returned:  t.State == kctlmsg.StateReturning || t.State == kctlmsg.StateReturned,
+		Retention: commonRetention(t.LocalSettings, t.SourceSettings), Now: now,
+	})
+}
+
+// commonRetention returns what the retention of each side would delete. Records that only the
+// copy's retention deletes are lost to the clients that move.
+func commonRetention(sides ...map[string]ops.ConfigRow) Retention {
+	longest := func(setting string) (limit int64) {
+		for _, settings := range sides {
+			n, err := strconv.ParseInt(rawlog.ConfigValue(settings, setting), 10, 64)
+			if err != nil || n < 0 || !strings.Contains(rawlog.ConfigValue(settings, "cleanup.policy"), "delete") {
+				return -1
+			}
+			limit = max(limit, n)
+		}
+		return limit
+	}
+	return Retention{Ms: longest("retention.ms"), Bytes: longest("retention.bytes")}
+}

@@ -1,0 +1,154 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/ops/operr"
+	"github.com/karstlog/karst/internal/util/timeutil"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// TestMessage is what became of one broker's test message.
+type TestMessage struct {
+	Broker int32
+	Result string // delivered, failed or unknown
+	ID     string // empty if none is known to have been sent
+	Reason string // empty if it was delivered
+}
+
+// SendTestMessages makes every registered broker send a test message to its webhook, since any of
+// them may have to send the next real one. The brokers send one second apart, because some chat
+// services accept only one message per second.
+func (c Client) SendTestMessages(ctx context.Context) ([]TestMessage, error) {
+	errUnsupported := errors.New("no broker in this cluster supports notifications, which require Karst")
+	if _, err := c.BrokerSupporting(ctx, kctlmsg.NotifyTestKey, errUnsupported); err != nil {
+		return nil, err
+	}
+	cluster, err := c.Survey(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var sent []TestMessage
+	posted := func(m TestMessage) bool { return m.ID != "" }
+	for _, m := range cluster.Members() {
+		var message TestMessage
+		switch {
+		case !m.Responded:
+			message = TestMessage{Broker: m.ID, Result: "unknown", Reason: "the broker did not respond"}
+		case slices.ContainsFunc(sent, posted) && !timeutil.Sleep(ctx.Done(), time.Second):
+			return nil, ctx.Err()
+		default:
+			if message, err = c.sendTestMessage(ctx, m.ID); operr.IsDenied(err) {
+				return nil, err
+			}
+		}
+		sent = append(sent, message)
+	}
+	return sent, nil
+}
+
+func (c Client) sendTestMessage(ctx context.Context, broker int32) (TestMessage, error) {
+	ctx, cancel := context.WithTimeout(ctx, kctlmsg.NotifyTestTimeout+ResponseTimeout)
+	defer cancel()
+	a, err := kctlmsg.NotifyTest.Call(ctx, c.Kafka.Broker(int(broker)), kctlmsg.Empty{})
+	m := TestMessage{Broker: broker, Result: "delivered", ID: a.ID, Reason: a.Reason}
+	if err != nil {
+		m.Result, m.Reason = "unknown", operr.Text(err)
+	} else if a.Err() != nil {
+		m.Result = "failed"
+	}
+	return m, err
+}
+
+// AcceptFindingsChange adds entries to the accepted findings, or with undo removes them. The broker edits
+// the list, so that two people at once do not drop each other's entries. In a rolling upgrade, that
+// must be a broker which knows the setting.
+func (c Client) AcceptFindingsChange(entries []string, undo bool) Change {
+	a := Alteration{
+		Resource: Resource{Kind: kmsg.ConfigResourceTypeBroker}, Key: config.AcceptedFindings,
+		To: new(strings.Join(entries, ",")), Op: kmsg.IncrementalAlterConfigOpAppend,
+	}
+	if undo {
+		a.Op = kmsg.IncrementalAlterConfigOpSubtract
+	}
+	isDone := func(n kctlmsg.Node) bool {
+		return !slices.ContainsFunc(health.AcceptDigests(entries), func(d string) bool {
+			return slices.Contains(n.Accepted, d) == undo
+		})
+	}
+	send := func(ctx context.Context, dry bool) error {
+		n, err := c.brokerForAcceptedFindings(ctx)
+		if err != nil {
+			return err
+		}
+		if undo && isDone(n) {
+			c.Warn("the finding is not in the list of accepted findings; `kctl config get broker default` shows the "+
+				"current value of %s", a.Key)
+		}
+		req := kmsg.IncrementalAlterConfigsRequest{ValidateOnly: dry}
+		req.Resources = append(req.Resources, AlterResource(a.Resource, []Alteration{a}))
+		responses, err := alterConfigsInChunks(ctx, c.Kafka.Broker(int(n.ID)), req)
+		return operr.Join(err, operr.ForEach(responses, func(r kmsg.IncrementalAlterConfigsResponseResource) error {
+			return operr.FromCode(r.ErrorCode, r.ErrorMessage)
+		}))
+	}
+	return ValidatedChange(send, func(ctx context.Context) error {
+		return c.WaitOnAllBrokers(ctx, "the new setting", func(ctx context.Context, _ int32, b *kgo.Broker) (bool, error) {
+			n, err := kctlmsg.DescribeNode.Call(ctx, b, kctlmsg.Empty{})
+			return err == nil && isDone(n), err
+		})
+	})
+}
+
+// UnmatchedEntries returns those of the entries for a finding id that match no current finding,
+// which suggests a mistyped subject. It returns none if it cannot tell.
+func (c Client) UnmatchedEntries(ctx context.Context, id string, entries []string) []string {
+	checks := health.ChecksAcceptedAs(id)
+	if len(checks) == 0 { // only `kctl doctor` runs this check
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
+	defer cancel()
+	c = c.Optionally()
+	cluster, err := c.Survey(ctx)
+	if err != nil {
+		return nil
+	}
+	s, err := c.Gather(ctx, cluster, checks)
+	if err != nil {
+		return nil
+	}
+	c.Recheck(ctx, s, checks)
+	found := health.RunChecks(s, checks)
+	return slices.DeleteFunc(slices.Clone(entries), func(entry string) bool {
+		return slices.ContainsFunc(found, func(f health.Finding) bool {
+			return f.ID == health.NotCheckedID || slices.Contains(f.AcceptEntries(), entry)
+		})
+	})
+}
+
+// brokerForAcceptedFindings returns a broker that has responded, preferably the controller.
+func (c Client) brokerForAcceptedFindings(ctx context.Context) (found kctlmsg.Node, _ error) {
+	cluster, err := c.Survey(ctx)
+	if err != nil {
+		return found, err
+	}
+	for _, m := range cluster.Members() {
+		if m.Responded && (found.Accepted == nil || m.ID == cluster.Controller) {
+			found = m.Node
+		}
+	}
+	if found.Accepted == nil {
+		return found, errors.New("no broker has reported the accepted findings")
+	}
+	return found, nil
+}

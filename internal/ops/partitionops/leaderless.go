@@ -1,0 +1,115 @@
+package partitionops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/operr"
+	"github.com/karstlog/karst/internal/util/humanize"
+)
+
+// waiting is the status of a move that cannot go on, because its partition has no leader.
+const waiting = "waiting"
+
+// MarkLeaderless warns of the moves that have no leader to copy from, and changes their status
+// unless they are only planned. The controller accepts such a move, as Kafka's does.
+func MarkLeaderless(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) {
+	topics, err := c.Topics(ctx, nil, true)
+	if err != nil {
+		c.Warn("cannot check that the partitions have leaders to copy from: %s", operr.Text(err))
+		return
+	}
+	rows := RowsByPartition(PartitionsIn(topics))
+	var stalled []PartitionReassignment
+	for i, m := range reassignments {
+		r, listed := rows[m.TopicPartition]
+		if !listed || r.Leader >= 0 || m.Status == "failed" || len(m.AddedBrokers())+len(Without(m.From, m.To)) == 0 {
+			continue
+		}
+		stalled = append(stalled, m)
+		if m.Status != "planned" {
+			reassignments[i].Status = waiting
+		}
+	}
+	if len(stalled) > 0 {
+		c.Warn("%s; %s", withoutLeader(stalled), leaderAdvice)
+	}
+}
+
+const leaderAdvice = "`kctl doctor --only leaderless` explains how to restore a leader, even if the brokers are " +
+	"permanently lost"
+
+func withoutLeader(stalled []PartitionReassignment) string {
+	text := stalled[0].String() + " has no leader to copy from, so its reassignment is blocked"
+	if len(stalled) > 1 {
+		text += ", and the same applies to " + humanize.Count(len(stalled)-1, "other partition")
+	}
+	return text
+}
+
+var errCatchingUp = errors.New("replicas are not in sync yet")
+
+// NotServing returns the partitions that lack a replica in sync or whose leader does not answer a
+// client, and the reason for one of them. A partition that was deleted is not among them.
+func NotServing(ctx context.Context, c ops.Client, of []ops.TopicPartition) (rest []ops.TopicPartition, why error) {
+	for _, some := range ops.Chunks(of, func(tp ops.TopicPartition) int { return len(tp.Topic) }) {
+		more, err := notServing(ctx, c, some)
+		rest, why = append(rest, more...), cmp.Or(why, err)
+	}
+	return rest, why
+}
+
+func notServing(ctx context.Context, c ops.Client, of []ops.TopicPartition) (rest []ops.TopicPartition, why error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
+	defer cancel()
+	asked := map[string][]kmsg.ListOffsetsRequestTopicPartition{}
+	for _, tp := range of {
+		p := kmsg.NewListOffsetsRequestTopicPartition()
+		p.Partition, p.Timestamp = tp.Partition, -1
+		asked[tp.Topic] = append(asked[tp.Topic], p)
+	}
+	meta, err := c.Admin.Metadata(ctx, slices.Collect(maps.Keys(asked))...)
+	if err != nil {
+		return of, err
+	}
+	req := kmsg.NewPtrListOffsetsRequest()
+	for topic, partitions := range asked {
+		req.Topics = append(req.Topics, kmsg.ListOffsetsRequestTopic{Topic: topic, Partitions: partitions})
+	}
+	responses := map[ops.TopicPartition]error{}
+	for _, shard := range c.Kafka.RequestSharded(ctx, req) {
+		if shard.Err != nil {
+			continue // its partitions stay without an answer
+		}
+		for _, t := range shard.Resp.(*kmsg.ListOffsetsResponse).Topics {
+			for _, p := range t.Partitions {
+				responses[ops.TopicPartition{Topic: t.Topic, Partition: p.Partition}] = kerr.ErrorForCode(p.ErrorCode)
+			}
+		}
+	}
+	for _, tp := range of {
+		t := meta.Topics[tp.Topic]
+		err, responded := responses[tp]
+		switch p := t.Partitions[tp.Partition]; {
+		case errors.Is(t.Err, kerr.UnknownTopicOrPartition):
+			continue
+		case t.Err != nil || p.Err != nil:
+			err = cmp.Or(t.Err, p.Err)
+		case !responded:
+			err = operr.ErrNoResult
+		case err == nil && len(p.ISR) < len(p.Replicas):
+			err = errCatchingUp
+		}
+		if err != nil {
+			rest, why = append(rest, tp), cmp.Or(why, operr.Wrap(tp.String(), err))
+		}
+	}
+	return rest, why
+}

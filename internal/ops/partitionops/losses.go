@@ -1,0 +1,79 @@
+package partitionops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// Loss is a loss of records, with the broker that tells of it.
+type Loss struct {
+	kctlmsg.LostRecords
+	Broker    int32
+	Dismissed bool
+}
+
+// Losses lists the losses of the selected partitions, or all if the selection is empty.
+func Losses(ctx context.Context, c ops.Client, cluster health.Cluster, only map[string][]int32) (all []Loss, _ error) {
+	for _, m := range cluster.Members() {
+		if !m.Responded {
+			c.Warn("broker %d did not respond, so its data loss reports are not included", m.ID)
+		}
+		if m.Node.Losses == 0 {
+			continue
+		}
+		losses, err := dismiss(ctx, c, m.ID, nil)
+		if err != nil {
+			return nil, err
+		}
+		for _, l := range losses {
+			partitions, named := only[l.Topic]
+			if len(only) == 0 || named && (len(partitions) == 0 || slices.Contains(partitions, l.Partition)) {
+				all = append(all, Loss{LostRecords: l, Broker: m.ID})
+			}
+		}
+	}
+	if len(all) == 0 && len(only) > 0 { // a loss can outlive its topic, but this may be a slip
+		_, err := ChosenPartitions(ctx, c, only)
+		return nil, err
+	}
+	return all, nil
+}
+
+// Dismissal makes the brokers forget exactly the given losses, and sets their Dismissed.
+func Dismissal(c ops.Client, losses []Loss) ops.Change {
+	if len(losses) == 0 {
+		return ops.Change{}
+	}
+	ids, lines := map[int32][]string{}, []string(nil)
+	for _, l := range losses {
+		ids[l.Broker] = append(ids[l.Broker], l.ID)
+		lines = append(lines, fmt.Sprintf("broker %d will no longer report that %s", l.Broker,
+			health.DescribeLoss(l.LostRecords)))
+	}
+	return ops.Change{Losses: ops.KnownLosses(lines...), ApprovalWord: losses[0].Topic, Apply: func(ctx context.Context) (all error) {
+		errs := map[int32]error{}
+		for broker := range ids {
+			_, errs[broker] = dismiss(ctx, c, broker, ids[broker])
+			all = errors.Join(all, errs[broker])
+		}
+		for i, l := range losses {
+			losses[i].Dismissed = errs[l.Broker] == nil
+		}
+		return all
+	}}
+}
+
+func dismiss(ctx context.Context, c ops.Client, broker int32, ids []string) ([]kctlmsg.LostRecords, error) {
+	a, err := kctlmsg.DismissLosses.Call(ctx, c.Kafka.Broker(int(broker)), kctlmsg.DismissLossesRequest{IDs: ids})
+	if err := cmp.Or(err, a.Err()); err != nil {
+		return nil, fmt.Errorf("broker %d: %w", broker, err)
+	}
+	return a.Losses, nil
+}

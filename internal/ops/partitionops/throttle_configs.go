@@ -1,0 +1,85 @@
+package partitionops
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/internal/config"
+	"github.com/karstlog/karst/internal/ops"
+)
+
+// A throttle has two halves (KIP-73): brokers have rates, and each topic lists the replicas that
+// they apply to, as partition:broker. Set both before a move starts, or it begins at full speed.
+const (
+	LeaderRate       = "leader.replication.throttled.rate"
+	FollowerRate     = "follower.replication.throttled.rate"
+	DirRate          = "replica.alter.log.dirs.io.max.bytes.per.second"
+	LeaderReplicas   = "leader.replication.throttled.replicas"
+	FollowerReplicas = "follower.replication.throttled.replicas"
+)
+
+// Transfer holds the brokers that a moving partition is copied from and to.
+type Transfer struct{ From, To []int32 }
+
+// Transfers holds a Copy for each moving partition.
+type Transfers map[ops.TopicPartition]Transfer
+
+// Add records the source and destination brokers of moves. Add the running moves first, because a
+// move that replaces a running one keeps that move's sources.
+func (all Transfers) Add(reassignments ...PartitionReassignment) {
+	for _, m := range reassignments {
+		c, moving := all[m.TopicPartition]
+		if !moving {
+			c.From = m.From
+		}
+		c.To = slices.Concat(c.To, Without(m.To, slices.Concat(c.From, c.To)))
+		all[m.TopicPartition] = c
+	}
+}
+
+// Brokers returns all sources and destinations, sorted.
+func (all Transfers) Brokers() (ids []int32) {
+	for _, c := range all {
+		ids = append(append(ids, c.From...), c.To...)
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
+// ThrottledReplicaConfigs returns the config changes that put the moving replicas on their topics' lists of throttled
+// replicas. They replace the lists, as Kafka's tool does. A list that would exceed the size limit of a
+// config value becomes allReplicas, which still delays only the replicas outside the ISR.
+func (all Transfers) ThrottledReplicaConfigs() (changes []ops.Alteration) {
+	leaders, followers := map[string][]string{}, map[string][]string{}
+	pairs := func(to map[string][]string, tp ops.TopicPartition, ids []int32) {
+		for _, id := range ids {
+			to[tp.Topic] = append(to[tp.Topic], fmt.Sprintf("%d:%d", tp.Partition, id))
+		}
+	}
+	for tp, c := range all {
+		pairs(leaders, tp, c.From)
+		pairs(followers, tp, c.To)
+	}
+	for _, topic := range slices.Sorted(maps.Keys(leaders)) {
+		list := func(key string, pairs []string) ops.Alteration {
+			slices.Sort(pairs)
+			value := strings.Join(pairs, ",")
+			if len(value) > config.MaxValueBytes {
+				value = allReplicas
+			}
+			return ops.TopicResource(topic).Set(value, key)[0]
+		}
+		changes = append(changes, list(LeaderReplicas, leaders[topic]), list(FollowerReplicas, followers[topic]))
+	}
+	return changes
+}
+
+// allReplicas is the list of throttled replicas that covers a whole topic.
+const allReplicas = "*"
+
+// ThrottleRateConfigs returns the changes that limit a broker's throttled replication in both directions.
+func ThrottleRateConfigs(broker ops.Resource, bytesPerSecond int64) []ops.Alteration {
+	return broker.Set(fmt.Sprint(bytesPerSecond), LeaderRate, FollowerRate)
+}

@@ -1,0 +1,43 @@
+package schemaops
+
+import (
+	"context"
+
+	"github.com/karstlog/karst/internal/schema"
+	"github.com/karstlog/karst/internal/schema/registry/routes"
+	"github.com/karstlog/karst/internal/schema/registry/state"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// memRegistry is a registry in memory, for one writer. A copy tries each write there first, and so
+// finds what the brokers would refuse by their own rules.
+type memRegistry struct{ view state.View }
+
+func newMemRegistry(versions map[versionKey]state.Version) memRegistry {
+	s := state.New(schema.MaxCacheBytes)
+	for _, v := range versions {
+		s.Apply(v.Record())
+	}
+	return memRegistry{state.View{State: s}}
+}
+
+func (s memRegistry) send(ctx context.Context, q kctlmsg.SchemaRequest) (kctlmsg.SchemaResponse, error) {
+	a := routes.Serve(ctx, s, routes.Call{Method: q.Method, URI: q.URI, Body: q.Body})
+	return kctlmsg.SchemaResponse{Status: a.Status, Body: a.Body}, nil
+}
+
+func (s memRegistry) Read(_ context.Context, _ bool, query func(state.View) error) error {
+	return query(s.view)
+}
+
+func (s memRegistry) Write(_ context.Context, c state.Change) (state.Result, error) {
+	d, err := s.view.State.Decide(c)
+	s.view.State.Apply(d.Records...)
+	return d.Result, err
+}
+
+func (memRegistry) Admit(context.Context, func(state.View) error) error { return nil }
+func (memRegistry) Reserve(context.Context, int) error                  { return nil }
+func (memRegistry) ClusterID() string                                   { return "" }
+func (memRegistry) AllPatterns() bool                                   { return true }
+func (memRegistry) Warn(state.Version)                                  {}

@@ -1,0 +1,243 @@
+// Package shareworker is a member of a share group that works on one record at a time, for however long.
+//
+// It sends the requests itself, because franz-go's share consumer does not suit long jobs. That one
+// can fetch a record ahead, which then waits beside idle members and loses a delivery, and it gives
+// up its locks when a partition's leader changes.
+//
+// The member fetches from all partitions of its topics, and not only from those assigned to it, so
+// that it is never idle beside a backlog. Leaders do not check the assignment, in Kafka either.
+package shareworker
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/operr"
+	"github.com/karstlog/karst/internal/util/retriable"
+	"github.com/karstlog/karst/internal/util/timeutil"
+	"github.com/karstlog/karst/internal/util/uuid"
+)
+
+const (
+	// requestTimeout bounds the requests that no lock bounds.
+	requestTimeout = 10 * time.Second
+	// retryBackoff follows a request that has failed.
+	retryBackoff = 200 * time.Millisecond
+	// leaveTimeout is short, since the brokers also notice a member that has just gone.
+	leaveTimeout = 3 * time.Second
+)
+
+// The epochs that open and close a membership or a share session.
+const (
+	openEpoch  = 0
+	closeEpoch = -1
+)
+
+type partition struct {
+	topic [16]byte
+	index int32
+}
+
+// Member is a member of a share group. Its methods are for one goroutine.
+type Member struct {
+	cl           *kgo.Client
+	decompressor kgo.Decompressor
+	group, id    string
+	topics       []string
+	stop         context.CancelFunc
+	heartbeats   sync.WaitGroup
+	coordinator  *kgo.Broker // nil: unknown; only heartbeat uses it
+
+	names    map[[16]byte]string // of the topics
+	leaders  map[partition]int32
+	byLeader map[int32][]partition
+	stale    bool // a request has failed, or a partition may be missing from leaders
+	lookedUp time.Time
+	sessions map[int32]*session
+	last     int32 // the broker of the last fetch
+	turnEnds time.Time
+	empty    int    // fetches since the last record
+	acquired []*Job // more than one only from a broker that knows no hard limit of records
+
+	mu           sync.Mutex
+	assigned     []partition
+	newEpoch     bool  // since the leaders were last used; added partitions cause one
+	heartbeatErr error // of the last heartbeat
+}
+
+// Join makes a member, which joins its group in the background and stays until Leave.
+func Join(ctx context.Context, c ops.Client, group string, topics []string) (*Member, error) {
+	id, err := uuid.New(rand.Reader)
+	if err != nil {
+		return nil, err
+	}
+	// A job whose lock cannot be renewed leaves its connection idle, and must not lose it.
+	cl, err := c.Derive(kgo.ConnIdleTimeout(15 * time.Minute))
+	if err != nil {
+		return nil, err
+	}
+	topics = slices.Compact(slices.Sorted(slices.Values(topics)))
+	m := &Member{cl: cl, group: group, id: id.String(), topics: topics, sessions: map[int32]*session{}}
+	m.decompressor = kgo.DefaultDecompressor()
+	ctx, m.stop = context.WithCancel(context.WithoutCancel(ctx))
+	m.heartbeats.Go(func() { m.heartbeatLoop(ctx) })
+	return m, nil
+}
+
+// Leave releases the member's records, and leaves the group.
+func (m *Member) Leave(ctx context.Context) {
+	m.stop()
+	m.heartbeats.Wait()
+	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
+	defer cancel()
+	_, _ = m.heartbeat(ctx, closeEpoch)
+	m.cl.Close() // the share sessions end with their connections
+}
+
+func (m *Member) heartbeatLoop(ctx context.Context) {
+	epoch, misses, backoff := int32(openEpoch), 0, timeutil.Backoff{First: retryBackoff / 2, Max: time.Second}
+	for delay := time.Duration(0); timeutil.Sleep(ctx.Done(), delay); {
+		resp, err := m.heartbeat(ctx, epoch)
+		delay, misses = backoff.Delay(misses), misses+1
+		m.mu.Lock()
+		m.heartbeatErr = operr.Wrap("group "+m.group, err)
+		switch {
+		case err == nil:
+			m.newEpoch = m.newEpoch || resp.MemberEpoch != epoch
+			epoch = resp.MemberEpoch
+			if resp.Assignment != nil {
+				m.assigned = partitionsOf(resp.Assignment)
+			}
+			if len(m.assigned) > 0 {
+				delay, misses = max(retryBackoff, time.Duration(resp.HeartbeatIntervalMillis)*time.Millisecond), 0
+			}
+		case epoch != openEpoch && (retriable.CommitError(err) || errors.Is(err, kerr.GroupIDNotFound)):
+			epoch, m.assigned, m.heartbeatErr = openEpoch, nil, nil // the group has dropped the member
+		}
+		m.mu.Unlock()
+	}
+}
+
+func (m *Member) heartbeat(ctx context.Context, epoch int32) (*kmsg.ShareGroupHeartbeatResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	// A heartbeat with the topics is answered with the assignment, so a lost answer does no harm.
+	req := &kmsg.ShareGroupHeartbeatRequest{
+		GroupID: m.group, MemberID: m.id, MemberEpoch: epoch, SubscribedTopicNames: m.topics,
+	}
+	if rack, _ := m.cl.OptValue(kgo.Rack).(string); rack != "" {
+		req.RackID = &rack
+	}
+	if epoch == closeEpoch { // only then does the client follow a coordinator that has moved
+		return req.RequestWith(ctx, m.cl)
+	}
+	if m.coordinator == nil {
+		found := kadm.NewClient(m.cl).FindGroupCoordinators(ctx, m.group)[m.group]
+		if found.Err != nil {
+			return nil, found.Err
+		}
+		m.coordinator = m.cl.Broker(int(found.NodeID))
+	}
+	resp, err := req.RequestWith(ctx, m.coordinator)
+	if err == nil {
+		err = operr.FromCode(resp.ErrorCode, resp.ErrorMessage)
+	}
+	if err != nil {
+		m.coordinator = nil
+	}
+	return resp, err
+}
+
+func partitionsOf(a *kmsg.ShareGroupHeartbeatResponseAssignment) (partitions []partition) {
+	for _, t := range a.TopicPartitions {
+		for _, index := range t.Partitions {
+			partitions = append(partitions, partition{t.TopicID, index})
+		}
+	}
+	return partitions
+}
+
+// RetriableError returns an error after which the member keeps trying, or nil if all is well.
+func (m *Member) RetriableError() error {
+	for broker := range m.partitionsByLeader() {
+		if err := m.session(broker).failure; err != nil {
+			return err
+		}
+	}
+	return m.groupError()
+}
+
+func (m *Member) groupError() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.heartbeatErr
+}
+
+// isPermanent reports whether every new attempt would meet the error again. UNKNOWN_SERVER_ERROR is
+// a broker's answer while a share partition has no state.
+func isPermanent(err error) bool {
+	switch code, _ := errors.AsType[*kerr.Error](err); code {
+	case kerr.UnknownServerError, kerr.ShareSessionNotFound, kerr.InvalidShareSessionEpoch, kerr.FencedLeaderEpoch:
+		return false
+	}
+	return err != nil && !retriable.PollError(&kgo.ErrGroupSession{Err: err})
+}
+
+// partitionsByLeader returns the partitions to fetch from. There are none while the member has no
+// assignment, because the group may not have its start offsets yet.
+func (m *Member) partitionsByLeader() map[int32][]partition {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(m.assigned) == 0 {
+		return nil
+	}
+	m.stale, m.newEpoch = m.stale || m.newEpoch, false
+	for _, p := range m.assigned {
+		if _, ok := m.leaders[p]; !ok {
+			m.stale = true
+		}
+	}
+	return maps.Clone(m.byLeader)
+}
+
+// findLeaders renews the leaders if they are in doubt. If that fails, the known ones stay.
+func (m *Member) findLeaders(ctx context.Context, timeout time.Duration) {
+	if !m.stale || time.Since(m.lookedUp) < retryBackoff {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	req := &kmsg.MetadataRequest{}
+	for _, name := range m.topics {
+		req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
+	}
+	resp, err := req.RequestWith(ctx, m.cl)
+	m.lookedUp = time.Now()
+	if err != nil {
+		return
+	}
+	m.stale, m.names, m.leaders = false, map[[16]byte]string{}, map[partition]int32{}
+	m.byLeader = map[int32][]partition{}
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			if p.Leader < 0 || t.Topic == nil {
+				m.stale = true
+				continue
+			}
+			led := partition{t.TopicID, p.Partition}
+			m.names[t.TopicID], m.leaders[led] = *t.Topic, p.Leader
+			m.byLeader[p.Leader] = append(m.byLeader[p.Leader], led)
+		}
+	}
+}

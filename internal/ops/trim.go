@@ -1,0 +1,74 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/ops/operr"
+)
+
+// TrimResult is the outcome of DeleteRecords for one partition.
+type TrimResult struct {
+	Start int64 // the first offset that is left
+	Err   error
+}
+
+// DeleteRecords deletes the records before the offsets. Every partition has an outcome, also when
+// the error says that a request failed.
+func (c Client) DeleteRecords(ctx context.Context, before kadm.Offsets) (map[TopicPartition]TrimResult, error) {
+	resp, err := PartitionsInChunks(ctx, func(ctx context.Context, topics kadm.TopicsSet) (kadm.DeleteRecordsResponses, error) {
+		chunk := kadm.Offsets{}
+		for t := range topics {
+			chunk[t] = before[t]
+		}
+		return c.Admin.DeleteRecords(ctx, chunk)
+	}, before.TopicsSet())
+	out := map[TopicPartition]TrimResult{}
+	before.Each(func(o kadm.Offset) {
+		r, found := resp.Lookup(o.Topic, o.Partition)
+		out[TopicPartition{Topic: o.Topic, Partition: o.Partition}] = TrimResult{r.LowWatermark, operr.ItemError(found, r.Err, err)}
+	})
+	return out, err
+}
+
+// LogsFor is Logs for the partitions of a topic that a position names, so that another partition
+// may lack its leader.
+func (c Client) LogsFor(ctx context.Context, t kmsg.MetadataResponseTopic, p Position) (logs []PartitionLog, _ error) {
+	if p.Kind != PerPartition {
+		return c.Logs(ctx, []string{*t.Topic}, kgo.ReadUncommitted())
+	}
+	const earliest, latest = -2, -1
+	for _, m := range t.Partitions {
+		if _, named := p.partitions[m.Partition]; !named {
+			continue
+		}
+		g := PartitionLog{TopicPartition: TopicPartition{*t.Topic, m.Partition}, Leader: m.Leader, Epoch: m.LeaderEpoch}
+		err := retryFailover(ctx, min(c.Timeout, FailoverTimeout), func() (err error) {
+			if g.Start, err = c.listOffset(ctx, g.TopicPartition, earliest); err == nil {
+				g.End, err = c.listOffset(ctx, g.TopicPartition, latest)
+			}
+			return err
+		})
+		if err != nil {
+			return nil, operr.Wrap(g.String(), err)
+		}
+		logs = append(logs, g)
+	}
+	return logs, nil
+}
+
+func (c Client) listOffset(ctx context.Context, tp TopicPartition, timestamp int64) (int64, error) {
+	req, p := kmsg.NewPtrListOffsetsRequest(), kmsg.NewListOffsetsRequestTopicPartition()
+	p.Partition, p.Timestamp = tp.Partition, timestamp
+	req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: tp.Topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{p}}}
+	resp, err := req.RequestWith(ctx, c.Kafka)
+	if err != nil || len(resp.Topics) == 0 || len(resp.Topics[0].Partitions) == 0 {
+		return 0, cmp.Or(err, operr.ErrNoResult)
+	}
+	result := resp.Topics[0].Partitions[0]
+	return result.Offset, operr.FromCode(result.ErrorCode, nil)
+}

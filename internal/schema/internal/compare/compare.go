@@ -1,0 +1,102 @@
+// Package compare tracks the state of one comparison of two recursive schemas: the pairs of types
+// that are already decided, and the steps that are left.
+package compare
+
+import (
+	"fmt"
+
+	"github.com/karstlog/karst/internal/schema"
+)
+
+// maxDepth bounds the stack. References can chain types far beyond the nesting of any one text.
+const maxDepth = 5000
+
+// Incompatibilities lists incompatibilities. Their paths are relative to the pair of types for which they
+// are returned.
+type Incompatibilities = []schema.Incompatibility
+
+// State is one comparison of schemas whose parts have the type N. The zero value is ready.
+//
+// A pair under comparison counts as compatible. So a refusal is final, but a success may rest on
+// that assumption, and it is forgotten when a pair that was open at the time is refused. Otherwise
+// a union's second branch could pass on what its first branch had only assumed.
+type State[N comparable] struct {
+	results map[[2]N]Incompatibilities
+	passed  [][2]N // the pairs in known that are open or have passed, oldest first
+	steps   int
+	depth   int
+}
+
+// CheckPair returns the incompatibilities that check finds for a pair of types. It calls check only if
+// the result for that pair is not cached.
+func (r *State[N]) CheckPair(reader, writer N, check func() Incompatibilities) Incompatibilities {
+	pair := [2]N{reader, writer}
+	if r.depth > maxDepth {
+		r.steps += schema.MaxSteps
+	}
+	if found, ok := r.results[pair]; !r.AddSteps(1) || ok {
+		return found
+	}
+	if r.results == nil {
+		r.results = map[[2]N]Incompatibilities{}
+	}
+	mark := len(r.passed)
+	r.results[pair], r.passed = nil, append(r.passed, pair)
+	r.depth++
+	found := check()
+	r.depth--
+	if len(found) == 0 {
+		return nil
+	}
+	for _, assumed := range r.passed[mark:] {
+		delete(r.results, assumed)
+	}
+	r.results[pair], r.passed = found[:len(found):len(found)], r.passed[:mark]
+	return r.results[pair]
+}
+
+// AddSteps counts steps against the limit of the comparison, and reports whether the comparison may go
+// on.
+func (r *State[N]) AddSteps(steps int) bool {
+	r.steps += steps
+	return r.steps <= schema.MaxSteps
+}
+
+// Reject returns one incompatibility of the pair that is being compared.
+func (r *State[N]) Reject(rule, format string, args ...any) Incompatibilities {
+	r.AddSteps(4) // account for the refusal's memory
+	return Incompatibilities{{Rule: rule, Message: fmt.Sprintf(format, args...)}}
+}
+
+// Add appends the refusals that were found in a part of the schema, and prefixes their paths with
+// step.
+func (r *State[N]) Add(to Incompatibilities, step string, found Incompatibilities) Incompatibilities {
+	for _, inc := range found {
+		if len(to) == schema.MaxIncompatibilities {
+			break
+		}
+		inc.Path = step + inc.Path
+		r.AddSteps(1 + len(inc.Path)/64)
+		to = append(to, inc)
+	}
+	return to
+}
+
+// Result ends the comparison. root is the path of the whole schema.
+func (r *State[N]) Result(root string, found Incompatibilities) (Incompatibilities, error) {
+	if !r.AddSteps(0) {
+		return nil, schema.ErrTooComplex
+	}
+	return r.Add(nil, root, found), nil
+}
+
+// Warnings turns the result of a comparison into that of schema.WarningChecker.
+func Warnings(found Incompatibilities, err error) (warnings []string) {
+	if err != nil {
+		return []string{"the check for warnings did not finish: " + err.Error()}
+	}
+	for _, inc := range found {
+		warnings = append(warnings, inc.String())
+	}
+	return warnings
+}

@@ -1,0 +1,80 @@
+package jsontree
+
+import (
+	"fmt"
+	"math"
+	"strconv"
+	"strings"
+	"unicode/utf16"
+	"unicode/utf8"
+
+	"github.com/karstlog/karst/internal/util/javanum"
+)
+
+// ParseAsJackson reads a record as Java's Jackson does by default. A number that is not written as
+// an integer becomes a double. Half a surrogate pair stays, as the three bytes that UTF-8 would
+// give it.
+func ParseAsJackson(text []byte) (*Value, error) {
+	return (&parser{jackson: true}).parse(text, MaxRecordDepth)
+}
+
+func jacksonNumber(text string) Value {
+	if !strings.ContainsAny(text, ".eE") {
+		return Value{Kind: Number, Text: javanum.BigDecimal(text)} // -0 is 0
+	}
+	f, _ := strconv.ParseFloat(text, 64) // out of range gives an infinity
+	if math.IsInf(f, 0) {
+		return Value{Kind: String, Text: javanum.Double(f)}
+	}
+	return Value{Kind: Number, Text: javanum.Double(f)}
+}
+
+// jacksonString returns the content of a valid string, which is given without its quotes.
+func jacksonString(s string) string {
+	unit := func(escape string) rune {
+		n, _ := strconv.ParseUint(escape[2:6], 16, 16) // it is valid
+		return rune(n)
+	}
+	var b []byte
+	for s != "" {
+		switch {
+		case s[0] != '\\':
+			b, s = append(b, s[0]), s[1:]
+		case s[1] != 'u':
+			b, s = append(b, "\"\\/\b\t\n\f\r"[strings.IndexByte(`"\/btnfr`, s[1])]), s[2:]
+		case !utf16.IsSurrogate(unit(s)):
+			b, s = utf8.AppendRune(b, unit(s)), s[6:]
+		case strings.HasPrefix(s[6:], `\u`) && utf16.DecodeRune(unit(s), unit(s[6:])) != utf8.RuneError:
+			b, s = utf8.AppendRune(b, utf16.DecodeRune(unit(s), unit(s[6:]))), s[12:]
+		default:
+			b, s = append(b, 0xED, 0x80|byte(unit(s)>>6)&63, 0x80|byte(unit(s))&63), s[6:]
+		}
+	}
+	return string(b)
+}
+
+// UTF16 returns the UTF-16 of a text from ParseAsJackson.
+func UTF16(s string) []uint16 {
+	chars := make([]uint16, 0, len(s))
+	for s != "" {
+		if s[0] == 0xED {
+			chars, s = append(chars, 0xD000|uint16(s[1]&63)<<6|uint16(s[2]&63)), s[3:]
+		} else {
+			r, size := utf8.DecodeRuneInString(s)
+			chars, s = utf16.AppendRune(chars, r), s[size:]
+		}
+	}
+	return chars
+}
+
+// JacksonBytes prints v as Jackson does into bytes, where it escapes all surrogates.
+func (v *Value) JacksonBytes() (b []byte) {
+	for _, c := range UTF16(string(v.Append(nil, AsGiven))) {
+		if utf16.IsSurrogate(rune(c)) {
+			b = fmt.Appendf(b, `\u%X`, c)
+		} else {
+			b = utf8.AppendRune(b, rune(c))
+		}
+	}
+	return b
+}

@@ -1,0 +1,110 @@
+package jsonschema
+
+import (
+	"cmp"
+	"regexp"
+	"regexp/syntax"
+	"strings"
+	"sync"
+
+	"github.com/dlclark/regexp2/v2"
+
+	"github.com/karstlog/karst/internal/schema"
+)
+
+const (
+	// maxPatternSize bounds the instructions of all patterns of a schema, at about 40 bytes each.
+	maxPatternSize = 500_000
+	// maxPatternBytes bounds the parser's memory: \pL alone takes 5 KB. Longer patterns are not
+	// enforced.
+	maxPatternBytes = 16 << 10
+	// maxBacktrackingBytes does the same for all patterns of a schema that need backtracking.
+	maxBacktrackingBytes = 64 << 10
+)
+
+// pattern is a regular expression. One that Go cannot compile, such as one that looks ahead, needs
+// backtracking.
+type pattern struct {
+	text string
+	re   *regexp.Regexp // nil if Go cannot compile it
+	size int            // about the number of its instructions
+	// exact is re with the usual meaning of dots and classes, or nil if that is the same.
+	// Comparisons and upgraded clusters use re.
+	exact func() *regexp.Regexp
+	// meaningDiffers says that re has another meaning than the pattern, which is therefore not enforced.
+	meaningDiffers bool
+	// backtracking stands in for a nil re. It returns nil if the pattern cannot be enforced.
+	backtracking func() *regexp2.Regexp
+}
+
+// newPattern compiles a pattern, unless it is larger than maxSize.
+func newPattern(text string, maxSize int) *pattern {
+	p, source := &pattern{text: text, backtracking: func() *regexp2.Regexp { return nil }}, goSyntax(text)
+	if len(text) > maxPatternBytes {
+		return p
+	}
+	tree, err := syntax.Parse(source, syntax.Perl)
+	if err != nil {
+		return p
+	}
+	if p.size = sizeOf(tree); p.size <= maxSize {
+		p.re, _ = regexp.Compile(source) // it has just been parsed
+	}
+	rewritten, ok := rewritePattern(text, true)
+	p.meaningDiffers = !ok
+	if ok && rewritten != text {
+		p.exact = sync.OnceValue(func() *regexp.Regexp {
+			re, _ := regexp.Compile(goSyntax(rewritten)) // it differs from re only in its classes
+			return cmp.Or(re, p.re)
+		})
+	}
+	return p
+}
+
+// compileBacktracking tries the syntax that JSON Schema prescribes, and then one that is close to
+// Java's, which allows escapes such as \_ and possessive repeats.
+func (p *pattern) compileBacktracking() *regexp2.Regexp {
+	rewritten, ok := rewritePattern(p.text, false)
+	if !ok {
+		return nil
+	}
+	for _, dialect := range []regexp2.RegexOptions{regexp2.ECMAScript | regexp2.Unicode, regexp2.RE2} {
+		if re, err := regexp2.Compile(rewritten, dialect); err == nil {
+			re.MatchTimeout = schema.MaxPatternTime
+			return re
+		}
+	}
+	return nil
+}
+
+// goSyntax rewrites the escape \u0041, which Go lacks.
+func goSyntax(text string) string {
+	var b strings.Builder
+	for i := 0; i < len(text); i++ {
+		switch {
+		case strings.HasPrefix(text[i:], `\u`) && i+6 <= len(text):
+			b.WriteString(`\x{` + text[i+2:i+6] + `}`)
+			i += 5
+		case text[i] == '\\' && i+1 < len(text):
+			b.WriteString(text[i : i+2])
+			i++
+		default:
+			b.WriteByte(text[i])
+		}
+	}
+	return b.String()
+}
+
+func sizeOf(re *syntax.Regexp) int {
+	size := 1 + len(re.Rune)/8
+	if re.Op == syntax.OpLiteral {
+		size = len(re.Rune)
+	}
+	for _, sub := range re.Sub {
+		size += sizeOf(sub)
+	}
+	return size * max(1, re.Min, re.Max)
+}
+
+// matchCost is the cost of matching s, in the steps of a comparison or a validation.
+func (p *pattern) matchCost(s string) int { return 1 + len(s)*p.size/1024 }

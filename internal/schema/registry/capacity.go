@@ -1,0 +1,66 @@
+package registry
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/karstlog/karst/internal/schema/registry/state"
+	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/internal/util/taskhealth"
+)
+
+const (
+	// warnPercent is how full the registry is when the finding and the alert begin.
+	warnPercent       = 75
+	maxListedSubjects = 5
+)
+
+// reportSpace tells the tracker whether this broker's copy is nearly full. While it is, the copy is
+// renewed once a second, so that a deletion through another broker ends the report.
+func (c *localCopy) reportSpace() {
+	failures, work := c.leader.o.Failures, taskhealth.Task{Kind: taskhealth.RegistrySpace}
+	err := c.checkSpace()
+	if err == nil {
+		failures.Report(work, nil)
+		return
+	}
+	failures.Retry(work, err, func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, shortLeaderTimeout)
+		defer cancel()
+		_, _ = c.catchUpWithLeader(ctx, false) // it reports its own failure
+		return c.checkSpace()
+	})
+}
+
+// checkSpace ignores a topic that Karst only reads, because the limit refuses nothing there.
+func (c *localCopy) checkSpace() error {
+	now, limit := c.published.Load(), c.leader.o.Memory.Schemas.StoredBytes
+	if !now.owned || now.state.StoredBytes() < limit/100*warnPercent {
+		return nil
+	}
+	return nearlyFullError{now.state, limit}
+}
+
+// nearlyFullError is a taskhealth.TopicDetailError.
+type nearlyFullError struct {
+	state *state.State
+	limit int
+}
+
+func (e nearlyFullError) Error() string {
+	return fmt.Sprintf("schemas and settings use %s of %s",
+		humanize.Size(int64(e.state.StoredBytes())), humanize.Size(int64(e.limit)))
+}
+
+func (e nearlyFullError) TextFor(sees func(topic string) bool) string {
+	view := state.View{State: e.state, Allowed: func(n state.Permission) bool { return sees(n.Topic) }}
+	var named []string
+	for _, s := range view.LargestSubjects(maxListedSubjects) {
+		named = append(named, fmt.Sprintf("%.200q (%s)", s.Subject, humanize.Size(int64(s.Bytes))))
+	}
+	if len(named) == 0 {
+		return e.Error()
+	}
+	return e.Error() + "; the largest subjects are " + strings.Join(named, ", ")
+}

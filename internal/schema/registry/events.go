@@ -1,0 +1,74 @@
+package registry
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/karstlog/karst/internal/schema/registry/state"
+	"github.com/karstlog/karst/protocol/kctlmsg"
+)
+
+// record adds a change to the cluster's history.
+func (u *userCall) record(e kctlmsg.Event) {
+	if u.o.RecordEvent != nil {
+		u.o.RecordEvent(kctlmsg.NewChangeEvent(&u.who, u.clientID, e))
+	}
+}
+
+// recordWrite records the outcome of a change whose records the leader may have appended.
+func (u *userCall) recordWrite(c state.Change, r state.Result, err error) {
+	if err != nil && state.AsError(err).Code != state.CodeNoLeader {
+		return
+	}
+	e := kctlmsg.Event{Name: "schema-" + string(c.Kind), Subject: "the schema registry", Unconfirmed: err != nil}
+	if c.Subject != "" {
+		e.Subject, e.Topic = "subject "+c.Subject, state.TopicOf(c.Subject)
+	}
+	e.Text = e.Subject + " " + changeText(c, r)
+	u.record(e)
+}
+
+func changeText(c state.Change, r state.Result) string {
+	deleted := "deleted"
+	if c.Permanent {
+		deleted += " permanently"
+	}
+	switch c.Kind {
+	case state.Register:
+		if r.Version.Version == 0 {
+			return "got a new version"
+		}
+		return fmt.Sprintf("got version %d with the schema id %d", r.Version.Version, r.Version.ID)
+	case state.DeleteVersion:
+		return fmt.Sprintf("had version %d %s", c.Version, deleted)
+	case state.DeleteSubject:
+		return "was " + deleted
+	case state.SetConfig:
+		c.Config.ConfluentOnly = state.ConfluentOnly{} // rules and metadata can hold secrets
+		if c.Config.Alias != nil {                     // it names a subject that the reader may not see
+			c.Config.Alias = new(kctlmsg.HiddenName)
+		}
+		text := "got new settings: " + string(state.JSON(c.Config))
+		if len(c.Unset) > 0 {
+			text += ", without " + strings.Join(c.Unset, ", ")
+		}
+		return text
+	case state.DeleteConfig:
+		return "had its settings deleted"
+	case state.SetMode:
+		return "got the mode " + string(cmp.Or(r.Mode, c.Mode))
+	}
+	return "had its mode deleted"
+}
+
+func (u *userCall) recordOwnership(owned bool) {
+	verb, subject := "released", "topic "+u.o.Topic
+	if owned {
+		verb = "adopted"
+	}
+	u.record(kctlmsg.Event{
+		Name: "schema-topic-" + verb, Subject: subject, Topic: u.o.Topic,
+		Text: subject + " was " + verb + " by the schema registry",
+	})
+}

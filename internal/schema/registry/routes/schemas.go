@@ -1,0 +1,228 @@
+package routes
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/internal/schema"
+	"github.com/karstlog/karst/internal/schema/registry/state"
+)
+
+// CompatibilityResponse is the response to a compatibility check.
+type CompatibilityResponse struct {
+	IsCompatible bool     `json:"is_compatible"`
+	Messages     []string `json:"messages,omitzero"`  // with verbose=true
+	Warnings     []string `json:"warnings,omitempty"` // likewise; only Karst has them
+}
+
+// SubjectVersion names one of the subject versions that use a schema id.
+type SubjectVersion struct {
+	Subject string `json:"subject"`
+	Version int32  `json:"version"`
+}
+
+// requestedForm returns the form in which the parameter "format" asks to print a schema, if the
+// schema type has that form.
+func (r *request) requestedForm(t schema.Type) schema.Form {
+	f := schema.Form(r.query.Get("format"))
+	if f == schema.FormResolved && t == schema.Avro || f == schema.FormSerialized && t == schema.Protobuf {
+		return f
+	}
+	return schema.FormStored
+}
+
+// queryVersion runs a query for a single version, and prints its schema in the requested form.
+func (r *request) queryVersion(immutable bool, query func(state.View) (state.Version, error)) (state.Version, error) {
+	return read(r, immutable, func(view state.View) (state.Version, error) {
+		v, err := query(view)
+		if err == nil && r.requestedForm(v.Type) != schema.FormStored {
+			v.Text, err = view.State.Print(v, r.requestedForm(v.Type))
+		}
+		if r.query.Get("referenceFormat") == "qualified" {
+			v.References = v.QualifiedReferences()
+		}
+		return v, err
+	})
+}
+
+func (r *request) subjectHint() string { return r.qualify(r.query.Get("subject")) }
+
+func (r *request) byID() (state.Version, error) {
+	id := r.id()
+	return r.queryVersion(true, func(v state.View) (state.Version, error) { return v.ByID(id, r.subjectHint()) })
+}
+
+func (r *request) byVersion() (state.Version, error) {
+	version := r.version()
+	return r.queryVersion(false, func(v state.View) (state.Version, error) {
+		return v.Version(r.subject(), version, r.flag("deleted"))
+	})
+}
+
+func schemaText(v state.Version, err error) ([]byte, error) { return []byte(v.Text), err }
+
+func byID(r *request) ([]byte, error) {
+	found, err := r.byID()
+	resp := struct {
+		state.Version
+		MaxID int32 `json:"maxId,omitempty"`
+	}{Version: found}
+	if err == nil && r.flag("fetchMaxId") {
+		resp.MaxID, err = read(r, false, func(v state.View) (int32, error) { return v.State.HighestID(found.Subject), nil })
+	}
+	return jsonResponse(resp, err)
+}
+
+func textByID(r *request) ([]byte, error)      { return schemaText(r.byID()) }
+func byVersion(r *request) ([]byte, error)     { return jsonResponse(r.byVersion()) }
+func textByVersion(r *request) ([]byte, error) { return schemaText(r.byVersion()) }
+
+func byGUID(r *request) ([]byte, error) {
+	guid := r.guid()
+	return jsonResponse(r.queryVersion(true, func(v state.View) (state.Version, error) { return v.ByGUID(guid) }))
+}
+
+func byMetadata(r *request) ([]byte, error) {
+	keys, values, properties := r.query["key"], r.query["value"], map[string]string{}
+	if len(keys) != len(values) {
+		r.fail(state.CodeBadRequest, "Each \"key\" parameter requires a matching \"value\" parameter")
+	}
+	for i := range min(len(keys), len(values)) {
+		properties[keys[i]] = values[i]
+	}
+	return jsonResponse(r.queryVersion(false, func(v state.View) (state.Version, error) {
+		return v.LatestWithProperties(r.subject(), properties, r.flag("deleted"))
+	}))
+}
+
+func idsOfGUID(r *request) ([]byte, error) {
+	guid := r.guid()
+	return pagedList(r, func(v state.View) ([]state.ContextID, error) { return v.IDsByGUID(guid) })
+}
+
+func subjectsOfID(r *request) ([]byte, error) {
+	id := r.id()
+	return pagedList(r, func(v state.View) (subjects []string, err error) {
+		uses, err := v.VersionsByID(id, r.subjectHint(), r.flag("deleted"))
+		for _, use := range uses {
+			subjects = append(subjects, use.Subject)
+		}
+		return slices.Compact(subjects), err
+	})
+}
+
+func versionsOfID(r *request) ([]byte, error) {
+	id := r.id()
+	return pagedList(r, func(v state.View) (versions []SubjectVersion, err error) {
+		uses, err := v.VersionsByID(id, r.subjectHint(), r.flag("deleted"))
+		for _, use := range uses {
+			versions = append(versions, SubjectVersion{use.Subject, use.Version})
+		}
+		return versions, err
+	})
+}
+
+func referencedBy(r *request) ([]byte, error) {
+	version := r.version()
+	return pagedList(r, func(v state.View) ([]int32, error) {
+		return v.ReferencedBy(r.subject(), version, r.flag("deleted"))
+	})
+}
+
+func listSchemas(r *request) ([]byte, error) {
+	return pagedList(r, func(v state.View) ([]state.Version, error) { return v.Schemas(r.filter("")), nil })
+}
+
+func listSubjects(r *request) ([]byte, error) {
+	return pagedList(r, func(v state.View) ([]string, error) { return v.Subjects(r.filter(state.AllContexts)), nil })
+}
+
+func listVersions(r *request) ([]byte, error) {
+	if r.flag("deletedAsNegative") {
+		return pagedList(r, func(v state.View) ([]int32, error) { return v.VersionsDeletedAsNegative(r.subject()) })
+	}
+	return pagedList(r, func(v state.View) ([]int32, error) { return v.Versions(r.subject(), r.filter("")) })
+}
+
+func listContexts(r *request) ([]byte, error) {
+	other := func(context string) bool { return !strings.HasPrefix(context, r.query.Get("contextPrefix")) }
+	return pagedList(r, func(v state.View) ([]string, error) { return slices.DeleteFunc(v.Contexts(), other), nil })
+}
+
+func lookup(r *request) ([]byte, error) {
+	body := decodeVersion(r, state.View.AuthorizeLookup)
+	return jsonResponse(r.queryVersion(false, func(v state.View) (state.Version, error) {
+		return v.Lookup(r.subject(), body.Schema, r.flag("normalize"), r.flag("deleted"))
+	}))
+}
+
+func checkCompatibility(r *request) ([]byte, error) {
+	version, body := r.version(), decodeVersion(r, state.View.AuthorizeCheck)
+	result, err := read(r, false, func(v state.View) (state.CompatibilityResult, error) {
+		return v.CheckCompatibility(r.subject(), version, body.Schema, r.flag("normalize"))
+	})
+	c := CompatibilityResponse{IsCompatible: len(result.Reasons) == 0}
+	if r.flag("verbose") {
+		c.Messages, c.Warnings = append([]string{}, result.Reasons...), result.Warnings
+	}
+	return jsonResponse(c, err)
+}
+
+// register handles a registration. If the subject already has the schema, it answers from this
+// broker's copy. Otherwise it writes the schema.
+func register(r *request) ([]byte, error) {
+	body := decodeVersion(r, state.View.AuthorizeRegister)
+	c := state.Change{
+		Kind: state.Register, Subject: r.subject(), Schema: body.Schema, ID: body.ID, Version: body.Version,
+		Deleted: body.Deleted, Normalize: r.flag("normalize"), Force: r.flag("import"), SourceMaxID: r.sourceMaxID(),
+	}
+	var known bool
+	found, err := read(r, false, func(v state.View) (found state.Version, _ error) {
+		found, known = v.FindRegistered(c)
+		return found, nil
+	})
+	if err == nil && !known {
+		var result state.Result
+		result, err = r.write(c)
+		found = result.Version
+	}
+	if found.Warnings = r.warnings(found); !known && len(found.Warnings) > 0 {
+		r.backend.Warn(found)
+	}
+	if err != nil || r.requestedForm(found.Type) == schema.FormStored {
+		return jsonResponse(found, err)
+	}
+	return jsonResponse(r.queryVersion(false, func(state.View) (state.Version, error) { return found, nil }))
+}
+
+func deleteSubject(r *request) ([]byte, error) {
+	result, err := r.write(state.Change{Kind: state.DeleteSubject, Permanent: r.flag("permanent")})
+	return jsonResponse(result.Versions, err)
+}
+
+func deleteVersion(r *request) ([]byte, error) {
+	result, err := r.write(state.Change{Kind: state.DeleteVersion, Version: r.version(), Permanent: r.flag("permanent")})
+	if err != nil {
+		return nil, err
+	}
+	return jsonResponse(result.Versions[0], nil)
+}
+
+// warnings names the rules of a registered JSON Schema that a validation skips, and the Protobuf
+// messages that a client miscounts. The registration stands even if they cannot be found.
+func (r *request) warnings(v state.Version) []string {
+	if v.Type != schema.JSON && v.Type != schema.Protobuf {
+		return nil
+	}
+	parsed, err := read(r, false, func(view state.View) (schema.Schema, error) {
+		parsed, _, err := view.State.Parse(v.Subject, v.Version)
+		return parsed, err
+	})
+	if s, ok := parsed.(schema.JSONSchema); ok && err == nil {
+		return s.UnenforcedRules(r.backend.AllPatterns())
+	}
+	if s, ok := parsed.(schema.MessageIndexChecker); ok && err == nil {
+		return s.IndexMismatches()
+	}
+	return []string{"the schema could not be read back, so it was not checked for warnings"}
+}

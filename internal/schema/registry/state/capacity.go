@@ -1,0 +1,112 @@
+package state
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/internal/util/fairshare"
+	"github.com/karstlog/karst/internal/util/humanize"
+)
+
+// Every broker holds the state in memory, so its size is limited, and package fairshare keeps a share of
+// it for each principal. A version or a setting is charged to the principal that has written it,
+// until it is deleted permanently. The principal is in the record, so the charges survive
+// compaction, a restore and a change of leader. Charging the subject's topic would need no header,
+// but a user with a prefix or with contexts has any number of topics. Records without a principal
+// are all charged to "".
+
+const (
+	// The overheads are about the memory that an entry takes beside its texts.
+	versionOverhead, settingOverhead, contextOverhead = 1 << 10, 256, 64
+	// maxContextBytes is a limit of its own, because a context is never deleted, and each permanent
+	// deletion writes the names of all contexts into one record.
+	maxContextBytes = 1 << 20
+)
+
+type charge struct {
+	principal string
+	bytes     int
+}
+
+func settingBytes(r Record) int { return len(r.Key) + len(r.Value) + settingOverhead }
+
+func contextBytes(context string) int { return len(context) + contextOverhead }
+
+// StoredBytes is about the memory that the versions and the settings take.
+func (s *State) StoredBytes() int {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.mu.space.Total()
+}
+
+// CheckSpace refuses the decision about a change if the change's principal has no space left for
+// it. A change that takes no more space is always allowed, and so are the settings of the whole
+// registry.
+func (s *State) CheckSpace(c Change, d Decision, limit int) error {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	var more, moreContexts int
+	switch v := d.Result.Version; {
+	case len(d.Records) == 0, c.Subject == "":
+	case c.Kind == Register && find(s.mu.subjects[v.Subject], v.Version) == nil:
+		more = (&entry{Schema: v.Schema, subject: v.Subject}).sizeInBytes() + versionOverhead
+		if context := contextOf(v.Subject); context != defaultContext && !s.mu.contexts[context] {
+			moreContexts = contextBytes(context)
+		}
+	case c.Kind == SetConfig:
+		more = s.mu.growthOfSetting(key{Type: keyConfig, Subject: c.Subject}, d.Records[0])
+	case c.Kind == SetMode:
+		more = s.mu.growthOfSetting(key{Type: keyMode, Subject: c.Subject}, d.Records[0])
+	}
+	if !s.mu.space.Allows(c.Principal, more, limit) {
+		return Errorf(CodeTooLarge, "The registry is full: schemas and settings have reached their limit of %s of "+
+			"broker memory. Only users whose own total stays within %s can still add more, until a small reserve "+
+			"runs out. Permanently delete unused schemas, or increase karst.memory.limit. `kctl doctor` lists the "+
+			"largest subjects.",
+			humanize.Size(int64(limit)), humanize.Size(int64(fairshare.PerPrincipal(limit))))
+	}
+	if !s.mu.contextSpace.Allows(c.Principal, moreContexts, maxContextBytes) {
+		return Errorf(CodeTooLarge, "The registry has too many contexts; use an existing context")
+	}
+	return nil
+}
+
+// growthOfSetting returns how much more space a record takes than the setting that it replaces. The
+// name of another level or mode may be longer, which does not count.
+func (t *tables) growthOfSetting(k key, r Record) int {
+	old, exists := t.settings[k]
+	if exists && len(r.Value) < settingOverhead {
+		return 0
+	}
+	return settingBytes(r) - old.charge.bytes
+}
+
+// SubjectSize is the space that a subject or a context takes, with its settings.
+type SubjectSize struct {
+	Subject string
+	Bytes   int
+}
+
+// LargestSubjects returns the n largest subjects that the user may describe. Versions that are
+// soft-deleted count.
+func (v View) LargestSubjects(n int) []SubjectSize {
+	sizes := map[string]int{}
+	for subject, versions := range cloneMap(v.State, v.State.mu.subjects) {
+		for _, e := range versions {
+			sizes[subject] += e.sizeInBytes() + versionOverhead
+		}
+	}
+	for k, setting := range cloneMap(v.State, v.State.mu.settings) {
+		sizes[k.Subject] += setting.charge.bytes
+	}
+	var largest []SubjectSize
+	for _, subject := range slices.SortedFunc(maps.Keys(sizes), func(a, b string) int {
+		return cmp.Or(cmp.Compare(sizes[b], sizes[a]), cmp.Compare(a, b))
+	}) {
+		if len(largest) < n && subject != "" && (isContext(subject) || v.mayDescribe(subject)) {
+			largest = append(largest, SubjectSize{subject, sizes[subject]})
+		}
+	}
+	return largest
+}

@@ -1,0 +1,35 @@
+package acl
+
+import (
+	"strings"
+	"unicode"
+
+	"github.com/karstlog/karst/internal/util/lazyregexp"
+)
+
+var (
+	subjectForm = lazyregexp.New(`^(?:CN|OU?|C|L|ST|DC|UID) *=`)
+	// Keytool and OpenSSL print blanks around an attribute's name. A login's subject has none.
+	attributeName = lazyregexp.New(`(^|[^\\],) *([A-Z]+) *= *`)
+)
+
+// NormalizePrincipal returns a principal without what copying and pasting add to it: invisible characters,
+// blanks at its ends, and blanks between the parts of a certificate's subject. Principals are
+// compared exactly, so one with such a slip denies and revokes nothing.
+func NormalizePrincipal(principal string) string {
+	visible := strings.Map(func(r rune) rune {
+		if unicode.In(r, unicode.Cc, unicode.Cf) {
+			return -1
+		}
+		return r
+	}, principal)
+	kind, name, typed := strings.Cut(strings.TrimSpace(visible), ":")
+	if !typed {
+		return kind
+	}
+	name = strings.TrimSpace(name)
+	if kind == "User" && subjectForm().MatchString(name) {
+		name = attributeName().ReplaceAllString(name, "$1$2=")
+	}
+	return kind + ":" + name
+}

@@ -1,0 +1,117 @@
+package clientauth
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl"
+	"github.com/twmb/franz-go/pkg/sasl/aws"
+
+	"github.com/karstlog/karst/internal/security/awskeys"
+)
+
+// IAM is the mechanism of Amazon MSK. Its login is a signature for one broker's host name. Username
+// and Password are the id and the secret of an access key. Without them, the login uses the AWS
+// credentials of the process that makes it, such as a broker's role.
+const IAM = "AWS_MSK_IAM"
+
+// ErrNoRegion means that neither a broker's host name nor the environment gives an AWS region.
+var ErrNoRegion = errors.New("set the AWS_REGION environment variable (for a mirror, on all brokers)")
+
+// keysTimeout is below the time that a broker waits for a mirror's source, so that a user learns
+// that the credentials are the cause.
+const keysTimeout = 4 * time.Second
+
+// UsesOwnAWSKeys reports whether the login takes the AWS credentials of the process that makes it.
+func (s Settings) UsesOwnAWSKeys() bool { return s.usesIAM() && s[Username] == "" }
+
+func (s Settings) usesIAM() bool {
+	_, withSASL, _ := s.UsesTLSAndSASL() // a wrong protocol makes no login
+	return withSASL && strings.ToUpper(s[Mechanism]) == IAM
+}
+
+// WarnTo is the option with which a client tells warn of an AWS profile that its login passes over.
+func WarnTo(warn func(string)) kgo.Opt {
+	return kgo.WithContext(awskeys.WithWarnings(context.Background(), warn))
+}
+
+// CheckAWSHostAllowed returns an error if a broker would log in with its own AWS credentials at an address
+// that its operator has not allowed. Any user who may create a mirror could otherwise read all that
+// the broker's role may read, and the server would learn the role's session token.
+func (s Settings) CheckAWSHostAllowed(allowed HostPatterns, addrs ...string) error {
+	for _, addr := range addrs {
+		if s.UsesOwnAWSKeys() && !allowed.match(addr) {
+			return fmt.Errorf("brokers are not allowed to use their own AWS credentials for %.300q; add that host to "+
+				"karst.mirror.aws.allowed.hosts on all brokers and restart them, or configure an access key for the "+
+				"mirror with -c sasl.username=KEY_ID -c sasl.password=@FILE", addr)
+		}
+	}
+	return nil
+}
+
+// AWSKeys returns current AWS credentials. It is safe for concurrent use.
+type AWSKeys func(context.Context) (aws.Auth, error)
+
+// AWSKeys returns the source of credentials that the settings describe. It does no I/O.
+func (s Settings) AWSKeys() (AWSKeys, error) {
+	switch {
+	case (s[Username] == "") != (s[Password] == ""):
+		return nil, errors.New(IAM + " uses sasl.username as the access key id and sasl.password as the secret " +
+			"access key; specify both or neither")
+	case strings.HasPrefix(s[Username], "ASIA"): // AWS gives this prefix to the keys of a session
+		return nil, errors.New("sasl.username is a temporary AWS access key, which would expire; specify a long-term " +
+			"key, or omit it to use the machine's own AWS credentials")
+	case s[Username] != "" && s[AWSProfile] != "":
+		return nil, errors.New("specify either awsProfileName or an access key in sasl.username, not both")
+	}
+	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true}
+	chain := awskeys.New(awskeys.Options{
+		AccessKey: s[Username], SecretKey: s[Password], Profile: s[AWSProfile], Role: true,
+		Transport: func() http.RoundTripper { return transport },
+	})
+	return func(ctx context.Context) (aws.Auth, error) {
+		ctx, cancel := context.WithTimeout(ctx, keysTimeout)
+		defer cancel()
+		v, err := chain.Get(ctx)
+		if err != nil {
+			return aws.Auth{}, fmt.Errorf("%s: %w", IAM, err)
+		}
+		return aws.Auth{AccessKey: v.AccessKeyID, SecretKey: v.SecretAccessKey, SessionToken: v.SessionToken}, nil
+	}, nil
+}
+
+// Name implements sasl.Mechanism.
+func (AWSKeys) Name() string { return IAM }
+
+// Authenticate implements sasl.Mechanism. It gets the credentials for each login, so that a client
+// outlives its first ones.
+func (keys AWSKeys) Authenticate(ctx context.Context, addr string) (sasl.Session, []byte, error) {
+	auth, err := keys(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	session, message, err := auth.AsManagedStreamingIAMMechanism().Authenticate(ctx, addr)
+	if err != nil { // only the region can be lacking
+		return nil, nil, fmt.Errorf("%s: %w; %w", IAM, err, ErrNoRegion)
+	}
+	return session, message, nil
+}
+
+// awsHostGuard checks the address at each login, because a source can advertise any address at any time.
+type awsHostGuard struct {
+	sasl.Mechanism
+	settings Settings
+	allowed  HostPatterns
+}
+
+func (l awsHostGuard) Authenticate(ctx context.Context, addr string) (sasl.Session, []byte, error) {
+	if err := l.settings.CheckAWSHostAllowed(l.allowed, addr); err != nil {
+		return nil, nil, err
+	}
+	return l.Mechanism.Authenticate(ctx, addr)
+}

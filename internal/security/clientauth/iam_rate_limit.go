@@ -1,0 +1,206 @@
+package clientauth
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"io"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/util/timeutil"
+	"github.com/karstlog/karst/protocol/rawconn"
+)
+
+const (
+	// rateLimitText is all that tells MSK's limit from wrong credentials: the error code is the same.
+	rateLimitText = "Too many connects"
+	// rateLimitBackoff is the pause that AWS advises.
+	rateLimitBackoff     = time.Second
+	maxAuthResponseBytes = 1 << 20
+)
+
+// RateLimitError says that a broker of MSK took no new connection for as long as a login may wait.
+type RateLimitError struct{}
+
+func (RateLimitError) Error() string {
+	return "the broker is rate-limiting new IAM connections: " + rateLimitText
+}
+
+// Temporary lets franz-go retry.
+func (RateLimitError) Temporary() bool { return true }
+
+// DialFunc opens a connection to a broker, as kgo.Dialer wants it.
+type DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
+
+// RetryOnRateLimit returns a DialFunc whose connections repeat an IAM login that MSK has refused for its
+// limit on new connections. Each refusal calls onLimit. For other logins it returns connect.
+//
+// That happens below franz-go, because any request can open a connection, and franz-go and its
+// callers take a refused login as final.
+func (s Settings) RetryOnRateLimit(connect DialFunc, onLimit func()) DialFunc {
+	if !s.usesIAM() {
+		return connect
+	}
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := connect(ctx, network, addr)
+		if err != nil {
+			return nil, err
+		}
+		open, cancel := context.WithCancel(context.WithoutCancel(ctx))
+		c := &iamConn{onLimit: onLimit, cancel: cancel, closed: open.Done()}
+		c.redial = func() (net.Conn, error) { return connect(open, network, addr) }
+		c.mu.conn = conn
+		return c, nil
+	}
+}
+
+// iamConn keeps the requests of a login, and sends them again on a new connection. An IAM login has
+// no challenge, so it stays valid. The client must write each request in one call, and have no other
+// in flight during a login.
+type iamConn struct {
+	redial  func() (net.Conn, error)
+	onLimit func()
+	cancel  context.CancelFunc
+	closed  <-chan struct{}
+	unread  bytes.Reader // of the login's response; only Read uses it
+
+	mu struct {
+		sync.Mutex
+		conn                net.Conn
+		readBy              time.Time
+		versions, handshake []byte   // the last requests of these kinds
+		authRequests        [][]byte // all requests of a login whose last response is still to be read
+	}
+}
+
+func (c *iamConn) Write(request []byte) (int, error) {
+	if len(request) >= 6 {
+		c.recordRequest(kmsg.Key(binary.BigEndian.Uint16(request[4:])), request)
+	}
+	return c.current().Write(request)
+}
+
+func (c *iamConn) recordRequest(key kmsg.Key, request []byte) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch key {
+	case kmsg.ApiVersions:
+		c.mu.versions = slices.Clone(request)
+	case kmsg.SASLHandshake:
+		c.mu.handshake = slices.Clone(request)
+	case kmsg.SASLAuthenticate:
+		c.mu.authRequests = [][]byte{c.mu.versions, c.mu.handshake, slices.Clone(request)}
+	}
+}
+
+func (c *iamConn) Read(p []byte) (int, error) {
+	c.mu.Lock()
+	conn, authRequests := c.mu.conn, c.mu.authRequests
+	c.mu.authRequests = nil
+	c.mu.Unlock()
+	if authRequests != nil {
+		resp, err := readFrame(conn)
+		for err == nil && bytes.Contains(resp, []byte(rateLimitText)) {
+			c.onLimit()
+			resp, err = c.retryAuth(authRequests)
+		}
+		if err != nil {
+			return 0, err
+		}
+		c.unread.Reset(resp)
+	}
+	if c.unread.Len() > 0 {
+		return c.unread.Read(p)
+	}
+	return conn.Read(p)
+}
+
+// retryAuth pauses, sends a login on a new connection, and returns its last response.
+func (c *iamConn) retryAuth(authRequests [][]byte) (resp []byte, _ error) {
+	_ = c.current().Close() // the broker closes it too
+	if !timeutil.Sleep(c.closed, rateLimitBackoff) {
+		return nil, net.ErrClosed
+	}
+	if c.timeLeft() < rateLimitBackoff { // a timeout would hide the cause
+		return nil, RateLimitError{}
+	}
+	conn, err := c.redial()
+	if err == nil {
+		err = c.use(conn)
+	}
+	for _, request := range authRequests {
+		if err == nil {
+			_, err = conn.Write(request)
+		}
+		if err == nil {
+			resp, err = readFrame(conn)
+		}
+	}
+	return resp, err
+}
+
+// readFrame reads a response with its size.
+func readFrame(conn net.Conn) ([]byte, error) {
+	size, err := (&rawconn.Conn{Conn: conn}).ReadSize()
+	if err != nil {
+		return nil, err
+	}
+	if size > maxAuthResponseBytes {
+		return nil, errors.New("the authentication response is too large")
+	}
+	frame := make([]byte, 4+size)
+	binary.BigEndian.PutUint32(frame, uint32(size))
+	_, err = io.ReadFull(conn, frame[4:])
+	return frame, err
+}
+
+func (c *iamConn) use(conn net.Conn) error {
+	c.mu.Lock()
+	c.mu.conn = conn
+	err := conn.SetReadDeadline(c.mu.readBy)
+	c.mu.Unlock()
+	select {
+	case <-c.closed: // Close may have seen the old connection
+		return errors.Join(net.ErrClosed, conn.Close())
+	default:
+		return err
+	}
+}
+
+func (c *iamConn) current() net.Conn {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.conn
+}
+
+func (c *iamConn) timeLeft() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return time.Until(c.mu.readBy)
+}
+
+func (c *iamConn) SetReadDeadline(t time.Time) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.readBy = t
+	return c.mu.conn.SetReadDeadline(t)
+}
+
+func (c *iamConn) SetDeadline(t time.Time) error {
+	return errors.Join(c.SetReadDeadline(t), c.SetWriteDeadline(t))
+}
+
+func (c *iamConn) SetWriteDeadline(t time.Time) error { return c.current().SetWriteDeadline(t) }
+func (c *iamConn) LocalAddr() net.Addr                { return c.current().LocalAddr() }
+func (c *iamConn) RemoteAddr() net.Addr               { return c.current().RemoteAddr() }
+
+func (c *iamConn) Close() error {
+	c.cancel()
+	return c.current().Close()
+}

@@ -1,0 +1,210 @@
+// Package clientauth makes a Kafka client's TLS and SASL options from plain values, and seals the secrets
+// among them.
+//
+// A broker gets these values in a request, so none of them names a file or a variable: kctl reads
+// key stores, JAAS files and config providers, and passes on what they hold.
+package clientauth
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl"
+
+	"github.com/karstlog/karst/internal/util/deadpeer"
+)
+
+// Settings are client properties by name. Those that are not about the connection are ignored.
+type Settings map[string]string
+
+// The names of the settings.
+const (
+	Bootstrap = "bootstrap.servers"
+	Protocol  = "security.protocol"
+
+	Mechanism = "sasl.mechanism"
+	Username  = "sasl.username"
+	Password  = "sasl.password"
+	TokenAuth = "sasl.tokenauth" // true: the user and password are a delegation token
+
+	AWSProfile = "sasl.aws.profile" // in the shared AWS files; only kctl's own login can have one
+
+	Token         = OAuthPrefix + "token"
+	TokenEndpoint = OAuthPrefix + "token.endpoint.url"
+	ClientID      = OAuthPrefix + "client.id"
+	ClientSecret  = OAuthPrefix + "client.secret"
+	Scope         = OAuthPrefix + "scope"
+
+	TrustedCAs      = "ssl.truststore.certificates"    // PEM; without it, the system's authorities
+	Chain           = "ssl.keystore.certificate.chain" // PEM, the leaf first
+	Key             = "ssl.keystore.key"               // PEM, not encrypted
+	HostCheck       = "ssl.endpoint.identification.algorithm"
+	Verification    = "enable.ssl.certificate.verification"
+	ServerName      = "ssl.server.name"
+	NoHostCheck     = "none"              // a value of HostCheck
+	OAuthPrefix     = "sasl.oauthbearer." // also before a TLS setting, which then is the token endpoint's
+	ExtensionPrefix = OAuthPrefix + "extension."
+	ClaimPrefix     = OAuthPrefix + "unsecured.claim."
+)
+
+const dialTimeout = 10 * time.Second
+
+// IsSetting reports whether a name is about the connection, even if it is not a valid one.
+func IsSetting(name string) bool {
+	return name == Bootstrap || name == Protocol || name == Verification ||
+		strings.HasPrefix(name, "sasl.") || strings.HasPrefix(name, "ssl.")
+}
+
+// IsSecret reports whether a setting's value is sealed and never shown.
+func IsSecret(name string) bool {
+	return slices.Contains([]string{Password, Token, ClientSecret, Key, OAuthPrefix + Key}, name)
+}
+
+func isKnown(name string) bool {
+	return slices.Contains([]string{
+		Bootstrap, Protocol, Mechanism, Username, Password, TokenAuth, AWSProfile,
+		Token, TokenEndpoint, ClientID, ClientSecret, Scope,
+	}, name) ||
+		slices.Contains([]string{TrustedCAs, Chain, Key, HostCheck, Verification, ServerName},
+			strings.TrimPrefix(name, OAuthPrefix)) ||
+		strings.HasPrefix(name, ExtensionPrefix) || strings.HasPrefix(name, ClaimPrefix)
+}
+
+// SecurityProtocol is the protocol in upper case, with its default.
+func (s Settings) SecurityProtocol() string { return strings.ToUpper(cmp.Or(s[Protocol], "PLAINTEXT")) }
+
+// UsesTLSAndSASL says whether the protocol has TLS and SASL.
+func (s Settings) UsesTLSAndSASL() (withTLS, withSASL bool, err error) {
+	p := s.SecurityProtocol()
+	if !slices.Contains([]string{"PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"}, p) {
+		return false, false, fmt.Errorf("security.protocol=%s: expected PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL", p)
+	}
+	return strings.HasSuffix(p, "SSL"), strings.HasPrefix(p, "SASL_"), nil
+}
+
+// Seeds splits a list of addresses. It accepts PLAINTEXT://host:port, as a broker prints it.
+func Seeds(list string) []string {
+	var seeds []string
+	for seed := range strings.SplitSeq(list, ",") {
+		if _, rest, ok := strings.Cut(seed, "://"); ok {
+			seed = rest
+		}
+		if seed = strings.TrimSpace(seed); seed != "" {
+			seeds = append(seeds, seed)
+		}
+	}
+	return seeds
+}
+
+// Options returns the seeds, TLS and SASL for franz-go. It does no I/O. Errors quote no secret.
+func (s Settings) Options() ([]kgo.Opt, error) {
+	return s.options(s.SASL, &net.Dialer{Timeout: dialTimeout})
+}
+
+// BrokerOptions is Options for a client inside a broker, which follows no redirect of a token
+// endpoint. A redirect could lead to a service that only the broker reaches, whose token the client
+// would then hand to the server in bootstrap.servers. It also leaves a machine that has vanished
+// within seconds, where the timeouts of its requests would add up to a minute. It uses the
+// broker's own AWS credentials only at awsHosts.
+func (s Settings) BrokerOptions(awsHosts HostPatterns) ([]kgo.Opt, error) {
+	if s[AWSProfile] != "" {
+		return nil, errors.New(AWSProfile + ": AWS profiles are stored in files, and brokers do not read files on " +
+			"behalf of users; pass the JAAS option awsProfileName to kctl, which sends the profile's access key instead")
+	}
+	if err := s.CheckAWSHostAllowed(awsHosts, Seeds(s[Bootstrap])...); err != nil {
+		return nil, err
+	}
+	dialer := &net.Dialer{Timeout: dialTimeout}
+	deadpeer.ConfigureDialer(dialer)
+	return s.options(func() (sasl.Mechanism, error) {
+		m, err := s.mechanism(rejectRedirect)
+		return awsHostGuard{m, s, awsHosts}, err
+	}, dialer)
+}
+
+func (s Settings) options(mechanism func() (sasl.Mechanism, error), dialer *net.Dialer) ([]kgo.Opt, error) {
+	if err := s.checkNames(); err != nil {
+		return nil, err
+	}
+	seeds := Seeds(s[Bootstrap])
+	if len(seeds) == 0 { // franz-go would turn to localhost
+		return nil, errors.New("bootstrap.servers lists no brokers")
+	}
+	withTLS, withSASL, err := s.UsesTLSAndSASL()
+	if err != nil {
+		return nil, err
+	}
+	connect := dialer.DialContext
+	if withTLS {
+		c, err := s.TLS()
+		if err != nil {
+			return nil, err
+		}
+		connect = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			secure := tls.Dialer{NetDialer: dialer, Config: ForBroker(c, addr)}
+			return secure.DialContext(ctx, network, addr)
+		}
+	}
+	opts := []kgo.Opt{kgo.SeedBrokers(seeds...), kgo.Dialer(s.RetryOnRateLimit(connect, func() {}))}
+	if withSASL {
+		m, err := mechanism()
+		if err != nil {
+			return nil, err
+		}
+		opts = append(opts, kgo.SASL(m))
+	}
+	return opts, nil
+}
+
+// checkNames refuses unknown setting names instead of ignoring them, because an unknown name may
+// hold a secret that is not sealed.
+func (s Settings) checkNames() error {
+	for _, name := range slices.Sorted(maps.Keys(s)) {
+		if IsSetting(name) && !isKnown(name) {
+			return fmt.Errorf("%.80s cannot be sent to a broker as a connection setting, because brokers do not read "+
+				"files or JAAS configuration on behalf of users; pass the setting to kctl, which reads the file or "+
+				"JAAS configuration and sends the values", name)
+		}
+	}
+	if s[TokenEndpoint] == "" {
+		return nil
+	}
+	if u, err := url.Parse(s[TokenEndpoint]); err != nil || u.User != nil || u.Scheme != "https" && u.Scheme != "http" {
+		return errors.New(TokenEndpoint + " must be an http or https URL without a user or password")
+	}
+	return nil
+}
+
+// Redacted returns a copy that may be shown.
+func (s Settings) Redacted() Settings {
+	shown := maps.Clone(s)
+	for _, name := range s.secrets() {
+		shown[name] = "(hidden)"
+	}
+	return shown
+}
+
+func (s Settings) secrets() []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(s)), func(name string) bool { return !IsSecret(name) })
+}
+
+// withPrefixStripped returns the settings that start with prefix, by their remaining names.
+func (s Settings) withPrefixStripped(prefix string) Settings {
+	found := Settings{}
+	for name, value := range s {
+		if rest, ok := strings.CutPrefix(name, prefix); ok {
+			found[rest] = value
+		}
+	}
+	return found
+}

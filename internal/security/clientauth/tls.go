@@ -1,0 +1,119 @@
+package clientauth
+
+import (
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/internal/security/certs"
+)
+
+// TLS builds the client's TLS settings. Pass them through ForBroker to connect to a broker.
+func (s Settings) TLS() (*tls.Config, error) {
+	certs.AcceptNegativeSerials()
+	c := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: s[ServerName]}
+	if s[TrustedCAs] != "" {
+		c.RootCAs = x509.NewCertPool()
+		if !c.RootCAs.AppendCertsFromPEM([]byte(s[TrustedCAs])) {
+			return nil, errors.New(TrustedCAs + " contains no PEM certificate")
+		}
+	}
+	if s[Chain] != "" || s[Key] != "" {
+		pair, err := tls.X509KeyPair([]byte(s[Chain]), []byte(s[Key]))
+		if err != nil {
+			return nil, fmt.Errorf("%s and %s: %w", Chain, Key, err)
+		}
+		c.Certificates = []tls.Certificate{pair}
+	}
+	s.disableTLSChecks(c)
+	return c, nil
+}
+
+// disableTLSChecks drops the checks that the settings turn off. Without the check of host names the
+// chain is still checked, as in Kafka's clients.
+func (s Settings) disableTLSChecks(c *tls.Config) {
+	c.InsecureSkipVerify = strings.EqualFold(s[Verification], "false")
+	if c.InsecureSkipVerify || s[HostCheck] != NoHostCheck {
+		return
+	}
+	c.InsecureSkipVerify = true
+	c.VerifyConnection = func(cs tls.ConnectionState) error {
+		_, err := VerifyChains(c.RootCAs, cs.PeerCertificates)
+		return err
+	}
+}
+
+// VerifyChains returns the chains from a server's certificate to the roots. It checks no host name.
+func VerifyChains(roots *x509.CertPool, presented []*x509.Certificate) ([][]*x509.Certificate, error) {
+	o := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
+	for _, i := range presented[1:] {
+		o.Intermediates.AddCert(i)
+	}
+	return presented[0].Verify(o)
+}
+
+// ForBroker returns the settings for one connection to addr. They check the broker's name as
+// Kafka's clients do, which crypto/tls cannot: it never looks at the common name. The check needs
+// settings for each address, because a callback is not told the host if that is an IP address.
+func ForBroker(c *tls.Config, addr string) *tls.Config {
+	if c.InsecureSkipVerify { // the user has turned the check off
+		return c
+	}
+	host, _, _ := net.SplitHostPort(addr) // the dial reports a bad address
+	c = c.Clone()
+	c.ServerName, c.InsecureSkipVerify = cmp.Or(c.ServerName, host), true
+	c.VerifyConnection = func(cs tls.ConnectionState) error {
+		if err := verifyBroker(c.RootCAs, cs.PeerCertificates, c.ServerName); err != nil {
+			return &tls.CertificateVerificationError{UnverifiedCertificates: cs.PeerCertificates, Err: err}
+		}
+		return nil
+	}
+	return c
+}
+
+func verifyBroker(roots *x509.CertPool, presented []*x509.Certificate, host string) error {
+	chains, err := VerifyChains(roots, presented)
+	if err != nil {
+		return err
+	}
+	// Go applies an authority's limits on names only to alternative names, so a common name would
+	// get round them.
+	if slices.ContainsFunc(slices.Concat(chains...), func(c *x509.Certificate) bool {
+		return len(c.PermittedDNSDomains)+len(c.ExcludedDNSDomains) > 0
+	}) {
+		return presented[0].VerifyHostname(host)
+	}
+	return certs.VerifyHost(presented[0], host)
+}
+
+// AddTrustedCAs adds certificate authorities to the trusted ones.
+func (s Settings) AddTrustedCAs(authorities []*x509.Certificate) {
+	var text strings.Builder
+	for _, a := range authorities {
+		text.WriteString(toPEM("CERTIFICATE", a.Raw))
+	}
+	s[TrustedCAs] += text.String()
+}
+
+// SetClientCertificate sets the client's own certificate and key.
+func (s Settings) SetClientCertificate(pair *tls.Certificate) error {
+	key, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
+	if err != nil {
+		return err
+	}
+	s[Key], s[Chain] = toPEM("PRIVATE KEY", key), ""
+	for _, der := range pair.Certificate {
+		s[Chain] += toPEM("CERTIFICATE", der)
+	}
+	return nil
+}
+
+func toPEM(kind string, der []byte) string {
+	return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
+}

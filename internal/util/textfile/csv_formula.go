@@ -1,0 +1,28 @@
+package textfile
+
+import (
+	"strings"
+
+	"github.com/karstlog/karst/internal/util/lazyregexp"
+)
+
+var negativeNumber = lazyregexp.New(`^-\d+(\.\d+)?$`)
+
+// EscapeFormula prepares text for a CSV cell. It puts an apostrophe wherever a spreadsheet could
+// read the text as a formula. That includes the positions after a semicolon, tab or line break,
+// where a spreadsheet that expects another separator starts a new cell. A number stays a number.
+func EscapeFormula(text string) string {
+	if negativeNumber().MatchString(text) {
+		return text
+	}
+	var b strings.Builder
+	start, copied := true, 0
+	for i, r := range text {
+		if start && strings.ContainsRune("=+-@＝＋－＠", r) {
+			b.WriteString(text[copied:i] + "'")
+			copied = i
+		}
+		start = strings.ContainsRune(";\t\r\n", r) || start && (r <= ' ' || r == '"')
+	}
+	return b.String() + text[copied:]
+}

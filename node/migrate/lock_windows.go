@@ -1,6 +1,0 @@
-package kafkaimport
-
-import "github.com/karstlog/karst/internal/vfs"
-
-// hasRecordLock is false: on Windows, only a dry run is possible.
-func hasRecordLock(vfs.FS, string) bool { return false }

@@ -1,0 +1,285 @@
+// Package errorstats counts what a broker's clients get: every refusal on any port, and the writes to
+// each topic.
+//
+// Checks for known causes miss the causes that nobody has thought of, although the broker itself
+// sends the errors. So health also begins here, from the effect. ClassOf says whose fault a reason
+// is, and the Counters reports the refusals that go on.
+//
+// Clients choose the names that are counted. So each login, or each address without a login, has a
+// bounded number of entries. Refusals beyond that are still counted, without their names as a key.
+package errorstats
+
+import (
+	"cmp"
+	"log/slog"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+	"unicode"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/karstlog/karst/internal/util/uuid"
+)
+
+// Connect stands for the request in refusals before a login.
+const Connect = "Connect"
+
+const produce = "Produce"
+
+const (
+	maxStreaksPerOwner, maxStreaks = 64, 2048
+	maxName, maxReason             = 256, 400 // bytes; see kctlmsg.MaxErrorNameBytes
+	sweepInterval                  = 5 * time.Second
+)
+
+// Caller is a client, as far as it is known.
+type Caller struct {
+	Principal string // "" without a login; after a failed one, the claimed user if that exists
+	Host      netip.Addr
+	ClientID  string
+}
+
+// ClientError is one error that a client got.
+type ClientError struct {
+	Caller
+	// Request and Error name the API and the error. Neither may be a text that the client chose.
+	Request, Error string
+	Class          Class
+	Reason         string // the broker's own words, without secrets or records
+	Handshake      bool   // a TLS handshake has failed
+	BatchTooLarge  bool   // the cause is an oversized batch, whichever error the client received
+
+	Topic, Group, TxnID string
+	Name                string // of anything else, such as a subject of the registry
+	Partition           int32
+	MissingPermission   Permission // zero unless the request failed authorization
+	// WritesTo is the id of Topic if that exists and a write to it was refused.
+	WritesTo uuid.UUID
+	Waited   time.Duration // for the answer
+}
+
+// IsFencing reports whether a transactional producer has lost its epoch. Once is a step of each
+// deployment. But two instances with one id take turns, and learn of it at any of their requests,
+// so these refusals are counted by the transactional id alone.
+func (r *ClientError) IsFencing() bool {
+	return r.TxnID != "" && (r.Error == "PRODUCER_FENCED" || r.Error == "INVALID_PRODUCER_EPOCH")
+}
+
+// streakKey is what the refusals of one streak have in common. After a login it lacks client ids,
+// addresses and transactional ids, which many applications take anew at each attempt.
+type streakKey struct {
+	request, error string
+	class          Class
+	who            Caller
+	topic, group   string
+	handshake      bool
+	fencedID       string // see IsFencing
+}
+
+// owner is who is charged for an entry: a login, or else an address.
+type owner struct {
+	principal string
+	host      netip.Addr
+}
+
+func (c Caller) owner() owner {
+	if c.Principal != "" {
+		return owner{principal: c.Principal}
+	}
+	return owner{host: c.Host}
+}
+
+// ownerCounts counts the entries of each owner.
+type ownerCounts map[owner]int
+
+func (s ownerCounts) release(o owner) {
+	if s[o]--; s[o] <= 0 {
+		delete(s, o)
+	}
+}
+
+// Counters holds one broker's counts. A nil Counters counts nothing. It runs no goroutine.
+type Counters struct {
+	// HasUser reports whether a principal is a user with a password. Set it before the first use.
+	HasUser func(principal string) bool
+
+	now       func() time.Time
+	log       *slog.Logger
+	total     *prometheus.CounterVec
+	producers producerTable
+	denials   denials
+
+	mu sync.Mutex
+	// named has the streaks with names in their keys, and unnamed the others. The latter need no
+	// bound, because the broker has only so many requests and errors.
+	named, unnamed map[streakKey]*streak
+	ownerCounts    ownerCounts
+	swept          time.Time
+}
+
+// NewCounters returns a Counters without counts.
+func NewCounters(now func() time.Time, log *slog.Logger, registry prometheus.Registerer) *Counters {
+	l := &Counters{now: now, log: log, named: map[streakKey]*streak{}, unnamed: map[streakKey]*streak{}, ownerCounts: ownerCounts{}}
+	l.producers.all, l.producers.ownerCounts = map[producerKey]*producerEntry{}, ownerCounts{}
+	l.denials.byUser = map[string][]*Denial{}
+	l.total = prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "karst_refusals_total",
+		Help: "Errors returned to clients on any port, by request, error and class: step (a normal part of the " +
+			"protocol), client (a client error or a configured limit) or cluster (a cluster failure).",
+	}, []string{"request", "error", "class"})
+	registry.MustRegister(l.total)
+	return l
+}
+
+// AddRejectedConn counts a connection or a login that is refused. A failed login keeps its name only if
+// that user exists: a stranger can invent any number of names, and a name may be a misplaced password.
+func (l *Counters) AddRejectedConn(who Caller, name, reason string) {
+	if l != nil && name == AuthFailed && who.Principal != "" && (l.HasUser == nil || !l.HasUser(who.Principal)) {
+		who.Principal = ""
+	}
+	l.Add(ClientError{Caller: who, Request: Connect, Error: name, Class: ClassOf(Connect, name), Reason: reason})
+}
+
+// AddFailedHandshake counts a TLS handshake that either side has refused.
+func (l *Counters) AddFailedHandshake(who Caller, reason string) {
+	l.Add(ClientError{Caller: who, Request: Connect, Error: AuthFailed, Class: ClientFault, Reason: reason, Handshake: true})
+}
+
+// Add counts a refusal.
+func (l *Counters) Add(r ClientError) {
+	if l == nil {
+		return
+	}
+	l.total.WithLabelValues(r.Request, r.Error, r.Class.String()).Inc()
+	if r.Class == Expected || r.Class == DeniedListing {
+		return
+	}
+	now, sender := l.now(), r.Caller
+	r.Caller, r.Reason = r.Caller.sanitized(), printable(r.Reason, maxReason)
+	for _, name := range []*string{&r.Topic, &r.Group, &r.TxnID, &r.Name, &r.MissingPermission.Resource} {
+		*name = strings.Clone(truncate(*name, maxName))
+	}
+	l.mu.Lock()
+	s, began := l.addLocked(now, &r)
+	counts := r.Class != ExpectedOnce || s != nil && s.persistent
+	l.mu.Unlock()
+	if !r.WritesTo.IsZero() && counts {
+		l.producers.addError(now, sender, &r, s)
+	}
+	if began {
+		l.log.Warn("client requests have been rejected with the same error for a minute",
+			"request", r.Request, "error", r.Error, "reason", r.Reason,
+			"topic", r.Topic, "group", r.Group, "client", r.ClientID, "principal", r.Principal, "host", r.Host)
+	}
+}
+
+// addLocked returns the refusal's own streak, if it has one, and whether a streak has now lasted.
+func (l *Counters) addLocked(now time.Time, r *ClientError) (own *streak, began bool) {
+	if now.Sub(l.swept).Abs() >= sweepInterval {
+		l.sweepLocked(now)
+	}
+	add := func(s *streak) *streak {
+		if s.Count > 0 && s.endedBy(now) {
+			*s = streak{owner: s.owner}
+		}
+		before := s.persistent
+		if s.Count == 0 || s.isContinuedBy(r) {
+			s.add(now, r)
+			began = began || s.persistent && !before
+		}
+		return s
+	}
+	key := streakKey{request: r.Request, error: r.Error, class: r.Class, handshake: r.Handshake}
+	own = l.namedLocked(key, r)
+	continues := own != nil && add(own).Count > 1
+	// Each failover has steps for many names, and each topic is unknown before it is created.
+	if continues || r.Class == ExpectedOnce || r.Error == unknownTopic {
+		return own, began
+	}
+	if l.unnamed[key] == nil {
+		l.unnamed[key] = &streak{}
+	}
+	add(l.unnamed[key]).Various = true
+	return own, began
+}
+
+// namedLocked finds or makes the streak for a refusal's names. It returns nil if there is no room.
+func (l *Counters) namedLocked(key streakKey, r *ClientError) *streak {
+	key.who.Principal, key.topic, key.group = r.Principal, r.Topic, r.Group
+	o := r.owner()
+	switch {
+	case r.IsFencing():
+		key = streakKey{fencedID: r.TxnID}
+	case r.Request == Connect && r.Principal == "": // only the client tells these apart, and anybody can cause them
+		key.who, o = r.Caller, owner{}
+	}
+	if l.named[key] == nil && l.ownerCounts[o] < maxStreaksPerOwner && len(l.named) < maxStreaks {
+		l.named[key] = &streak{owner: o}
+		l.ownerCounts[o]++
+	}
+	return l.named[key]
+}
+
+func (l *Counters) sweepLocked(now time.Time) {
+	l.swept = now
+	maps.DeleteFunc(l.unnamed, func(_ streakKey, s *streak) bool { return s.endedBy(now) })
+	for key, s := range l.named {
+		if s.endedBy(now) {
+			delete(l.named, key)
+			l.ownerCounts.release(s.owner)
+		}
+	}
+}
+
+// Persistent lists the refusals that go on: the cluster's first, and then the oldest.
+func (l *Counters) Persistent() []Streak {
+	return l.list(func(s *streak, _ time.Duration) bool { return s.persistent })
+}
+
+// Pending lists the refusals that may yet last. After a restart or a change of leaders, they show
+// that the trouble which another ledger has reported is not over.
+func (l *Counters) Pending() []Streak {
+	return l.list(func(s *streak, ago time.Duration) bool { return !s.persistent && ago <= max(ReportAfter/2, 2*s.gap) })
+}
+
+func (l *Counters) list(chosen func(s *streak, ago time.Duration) bool) (all []Streak) {
+	if l == nil {
+		return nil
+	}
+	now := l.now()
+	l.mu.Lock()
+	l.sweepLocked(now)
+	for _, streaks := range []map[streakKey]*streak{l.named, l.unnamed} {
+		for _, s := range streaks {
+			if chosen(s, now.Sub(s.last)) {
+				all = append(all, s.report(now))
+			}
+		}
+	}
+	l.mu.Unlock()
+	slices.SortFunc(all, func(a, b Streak) int {
+		return cmp.Or(cmp.Compare(a.Class, b.Class), cmp.Compare(b.For+b.Ago, a.For+a.Ago))
+	})
+	return all
+}
+
+// sanitized returns a copy of bounded size that can be shown.
+func (c Caller) sanitized() Caller {
+	return Caller{printable(c.Principal, maxName), c.Host, printable(c.ClientID, maxName)}
+}
+
+func truncate(s string, n int) string { return s[:min(len(s), n)] }
+
+// printable copies the start of a text, without the characters that would steer a terminal.
+func printable(s string, n int) string {
+	return strings.Clone(strings.Map(func(r rune) rune {
+		if !unicode.IsPrint(r) {
+			return unicode.ReplacementChar
+		}
+		return r
+	}, truncate(s, n)))
+}

@@ -1,0 +1,144 @@
+// Package iosched keeps a disk's queue short, so that what a client waits for goes first.
+//
+// One sync of a large backlog would put all its bytes into the queue at once, and a commit of the
+// metadata log would wait behind them. The kernel's I/O priorities do not help, because the queue
+// of a rented volume lies beyond the kernel. So background work takes turns here, in small steps.
+// Package iopolicy has the rules. What a client waits for only announces itself, unless it is large.
+//
+// A Queue runs no goroutine between calls.
+package iosched
+
+import (
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/karstlog/karst/internal/util/vfs"
+	"github.com/karstlog/karst/storage/iosched/iopolicy"
+)
+
+// Devices has one Queue for each device. The zero value is ready for use.
+type Devices struct{ queues sync.Map }
+
+// QueueFor returns the Queue of the device that holds a directory. If the device is unknown, the
+// directory has a Queue of its own.
+func (d *Devices) QueueFor(fsys vfs.FS, dir string) *Queue {
+	key := dir
+	if info, err := fsys.Stat(dir); err == nil && vfs.Device(info) != "" {
+		key = vfs.Device(info)
+	}
+	q, _ := d.queues.LoadOrStore(key, New(iopolicy.MaxStep))
+	return q.(*Queue)
+}
+
+// Queue gives the background work on one device its turns. A nil Queue delays nothing and reads no
+// clock.
+type Queue struct {
+	flushBytes int64
+	unflushed  atomic.Int64 // bytes that were written back since the last sync
+
+	mu struct {
+		sync.Mutex
+		disk    iopolicy.Disk
+		waiting [iopolicy.NumClasses][]waiter
+		retry   *time.Timer // runs only while a turn waits for a time
+	}
+}
+
+type waiter struct {
+	iopolicy.Request
+	granted chan iopolicy.Grant
+}
+
+// New returns a Queue that flushes the disk's own cache after every flushBytes. A disk may serve
+// nothing else during a flush, so much must not gather there either.
+func New(flushBytes int64) *Queue {
+	q := &Queue{flushBytes: flushBytes}
+	q.mu.disk = iopolicy.New(max(1, runtime.GOMAXPROCS(0)/2))
+	return q
+}
+
+// BeginClientIO announces I/O for which a client waits. The caller calls done when that has ended.
+func (q *Queue) BeginClientIO() (done func()) {
+	if q == nil {
+		return func() {}
+	}
+	began := time.Now()
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.disk.BeginClientIO()
+	return func() { q.change(func(now time.Time) { q.mu.disk.EndClientIO(began, now) }) }
+}
+
+// BeginAwaitedSync is BeginClientIO for a sync that takes turns, and needs all of the disk's throughput.
+func (q *Queue) BeginAwaitedSync() (done func()) {
+	if q == nil {
+		return func() {}
+	}
+	q.change(func(time.Time) { q.mu.disk.BeginAwaitedSync() })
+	return func() { q.change(func(time.Time) { q.mu.disk.EndAwaitedSync() }) }
+}
+
+// SyncsBehind reports whether the syncs need all of the disk's time.
+func (q *Queue) SyncsBehind() bool { return q.is((*iopolicy.Disk).SyncsBehind) }
+
+// Contended reports whether clients have waited for the disk lately, or the syncs are behind.
+func (q *Queue) Contended() bool { return q.is((*iopolicy.Disk).Contended) }
+
+func (q *Queue) is(state func(*iopolicy.Disk, time.Time) bool) bool {
+	if q == nil {
+		return false
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return state(&q.mu.disk, time.Now())
+}
+
+// begin waits for a turn. The caller passes it to end, and waits only for the disk meanwhile.
+func (q *Queue) begin(r iopolicy.Request) iopolicy.Grant {
+	w := waiter{r, make(chan iopolicy.Grant, 1)}
+	q.change(func(time.Time) { q.mu.waiting[r.Class] = append(q.mu.waiting[r.Class], w) })
+	return <-w.granted
+}
+
+func (q *Queue) recordTransfer(t iopolicy.Grant) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.disk.RecordTransfer(t, time.Now())
+}
+
+func (q *Queue) end(t iopolicy.Grant) { q.change(func(now time.Time) { q.mu.disk.End(t, now) }) }
+
+// change applies an event under the lock, and then grants all turns that may begin.
+func (q *Queue) change(event func(now time.Time)) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	now := time.Now()
+	event(now)
+	var soonest time.Duration
+	for class := range iopolicy.NumClasses {
+		if retry := q.grantLocked(class, now); retry > 0 && (soonest == 0 || retry < soonest) {
+			soonest = retry
+		}
+	}
+	if q.mu.retry != nil {
+		q.mu.retry.Stop()
+		q.mu.retry = nil
+	}
+	if soonest > 0 {
+		q.mu.retry = time.AfterFunc(soonest, func() { q.change(func(time.Time) {}) })
+	}
+}
+
+func (q *Queue) grantLocked(class iopolicy.Class, now time.Time) time.Duration {
+	for waiters := &q.mu.waiting[class]; len(*waiters) > 0; *waiters = (*waiters)[1:] {
+		first := (*waiters)[0]
+		t, retry, ok := q.mu.disk.Begin(first.Request, now)
+		if !ok {
+			return retry
+		}
+		first.granted <- t
+	}
+	return 0
+}

@@ -1,0 +1,121 @@
+package process
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/util/groupoffsets"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+// These tests let 0.2.0 leave a fault behind, start today's broker on its data, and follow
+// doctor's advice.
+
+func releasedBroker(t *testing.T, settings ...string) (*proc.Cluster, *proc.Broker) {
+	t.Helper()
+	c := proc.NewCluster(t, 1, settings...)
+	c.SetBinary(proc.Release(t, "0.2.0"))
+	c.Broker(1).SetFlags("--bootstrap")
+	return c, c.Broker(1)
+}
+
+func noError(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// The markers of a committed transaction are lost, as in a power cut just after EndTxn.
+func TestDoctorReportsTransactionsThatAReleaseLeftHanging(t *testing.T) {
+	testkit.SlowParallel(t)
+	c, b := releasedBroker(t, "offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0")
+	c.Start()
+	c.MustKctl("topic", "create", "in", "out")
+	produce(t, client(t, b.Addr), "in", 0, 1, 20)
+	logs, before := filepath.Join(b.Data, "log"), t.TempDir()
+	copyLogs := func() {
+		testkit.Eventually(t, "the logs are copied", func() bool { // a temporary file can vanish meanwhile
+			return os.RemoveAll(before) == nil && os.CopyFS(before, os.DirFS(logs)) == nil
+		})
+	}
+	session, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(b.Addr), kgo.TransactionalID("tx"), kgo.ConsumerGroup("g"),
+		kgo.ConsumeTopics("in"), kgo.WithHooks(beforeEndTxn(copyLogs)))
+	noError(t, err)
+	noError(t, session.PollFetches(within(t)).Err())
+	noError(t, session.Begin())
+	produce(t, session.Client(), "out", 0, 1, 20)
+	if committed, err := session.End(within(t), kgo.TryCommit); err != nil || !committed {
+		t.Fatal(committed, err)
+	}
+	session.Close()
+	awaitKctl(t, c, "CompleteCommit", "txn", "describe", "tx")
+	b.Kill()
+	noError(t, os.RemoveAll(logs))
+	noError(t, os.CopyFS(logs, os.DirFS(before)))
+	b.Start()
+
+	// This build writes the markers itself while the metadata log has the decision. A snapshot of
+	// the release drops it; recovering the quorum is the quick way to one.
+	b.Stop()
+	c.MustKctl("cluster", "recover", "--data", b.Data, "--yes")
+	c.Upgrade()
+	const only = "--only=hanging-transaction"
+	c.AwaitHealth()
+	doctor, _, status := c.Kctl("doctor", only)
+	requireText(t, doctor, "out-0", "__consumer_offsets-0", "the coordinator committed the transaction")
+	if status != 10 || strings.Contains(doctor, "abort") {
+		t.Errorf("status %d:\n%s", status, doctor)
+	}
+	if _, printedText, status := c.Kctl("txn", "abort", "--topic", "out", "--partition", "0", "--start-offset", "0", "--yes"); status == 0 {
+		t.Fatal("an acknowledged commit was aborted:", printedText)
+	}
+	c.ApplyDoctorFix("hanging-transaction")
+	if got := read(t, b.Addr, "out", kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords()); got[0].Attrs.IsControl() {
+		t.Error("the committed record is not delivered")
+	}
+	admin := kadm.NewClient(client(t, b.Addr))
+	if got, err := groupoffsets.Fetch(within(t), admin, "g"); err != nil || got["in"][0].At != 1 {
+		t.Errorf("the group's offsets: %v, %v", got, err)
+	}
+}
+
+// beforeEndTxn is called when a client has the answer to TxnOffsetCommit.
+type beforeEndTxn func()
+
+func (f beforeEndTxn) OnBrokerRead(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
+	if key == 28 {
+		f()
+	}
+}
+
+func TestDoctorReportsWhatAReleaseImportedAndStored(t *testing.T) {
+	testkit.SlowParallel(t)
+	logs := unpack(t, "../../../storage/testdata/kafka-4.4-logdir.tgz")
+	noError(t, os.RemoveAll(filepath.Join(logs, "__cluster_metadata-0"))) // as with ZooKeeper
+	c, b := releasedBroker(t, "log.dirs="+logs, "log.retention.ms=-1", "log.retention.bytes=1073741824",
+		"log.cleaner.backoff.ms=6M")
+	b.SetFlags("--bootstrap", "--import")
+	c.Start()
+	_, err := kadm.NewClient(client(t, b.Addr)).CreateTopic(within(t), 1, 1,
+		map[string]*string{"max.message.bytes": new("0")}, "own")
+	noError(t, err)
+	c.Upgrade()
+
+	settings := awaitKctl(t, c, "topic own max.message.bytes", "doctor", "--only=setting-outdated")
+	requireText(t, settings, "broker 1 log.cleaner.backoff.ms")
+	policies := awaitKctl(t, c, "an older version of Karst imported the topic", "doctor", "--only=policy-unknown", "-o", "wide")
+	if !regexp.MustCompile(`policy-unknown +plain `).MatchString(policies) || strings.Contains(policies, " own ") {
+		t.Errorf("want the imported topics only:\n%s", policies)
+	}
+	c.ApplyDoctorFix("policy-unknown")
+	requireText(t, c.MustKctl("config", "get", "topic", "plain", "retention.bytes"), "-1")
+}

@@ -1,0 +1,32 @@
+package process
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// A pager shows comments, and those for tests have commands that delete a broker's data.
+func TestInstalledManualOmitsOnlyTheComments(t *testing.T) {
+	t.Parallel()
+	dir := filepath.Join(t.TempDir(), "the manual")
+	if printedText, err := exec.Command("../../../scripts/manual.sh", dir).CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, printedText)
+	}
+	pages, err := filepath.Glob("../../../docs/*.md")
+	noErrors(t, err)
+	comments := regexp.MustCompile(`(?ms)^<!--.*?-->`)
+	for _, page := range append(pages, "../../../README.md") {
+		source, first := os.ReadFile(page)
+		installed, second := os.ReadFile(filepath.Join(dir, strings.TrimPrefix(page, "../../../")))
+		noErrors(t, first, second)
+		want := strings.Fields(comments.ReplaceAllString(string(source), ""))
+		if strings.Contains(string(installed), "<!-- staging") || !slices.Equal(strings.Fields(string(installed)), want) {
+			t.Errorf("the installed copy of %s is not its text without the comments", page)
+		}
+	}
+}

@@ -1,0 +1,127 @@
+package process
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/base64"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"github.com/karstlog/karst/internal/security/certs/certstest"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+// The steps are those of docs/security.md. A producer writes throughout, and a consumer group reads.
+func TestRollingChangeToSASLSSL(t *testing.T) {
+	testkit.SlowParallel(t)
+	c := proc.NewCluster(t, 3, "offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0")
+	c.Start()
+	c.AwaitHealth()
+	c.MustKctl("topic", "create", "plain", "secure", "-p", "3", "-r", "3")
+	d, read := drive(t, c, "plain", 3, 300), followInGroup(t, "plain", kgo.SeedBrokers(c.Bootstrap()...))
+	cl := client(t, "", kgo.SeedBrokers(c.Bootstrap()...))
+	roll := func(change func(b *proc.Broker, host string)) {
+		t.Helper()
+		for _, b := range c.Brokers {
+			b.Stop()
+			host, _, _ := net.SplitHostPort(b.Addr)
+			change(b, host)
+			b.Start()
+			testkit.Eventually(t, "all replicas are in sync", func() bool { return allInSync(t, cl) })
+			d.AwaitAcks(20)
+		}
+	}
+
+	brokerCA, clientCA := certstest.NewCA("brokers"), certstest.NewCA("listeners")
+	issue := func(ca *certstest.Pair, host string) *certstest.Pair {
+		return ca.Issue(host, func(c *x509.Certificate) { c.IPAddresses = []net.IP{net.ParseIP(host)} })
+	}
+	gossipKey := certstest.File(t, base64.StdEncoding.EncodeToString([]byte("0123456789abcdef")))
+	roll(func(b *proc.Broker, host string) {
+		p := issue(brokerCA, host)
+		b.AddSettings("karst.cluster.tls=allow", "karst.gossip.key.file="+gossipKey, "karst.cluster.tls.ca="+certstest.File(t, brokerCA.CertPEM),
+			"karst.cluster.tls.cert="+certstest.File(t, p.CertPEM), "karst.cluster.tls.key="+certstest.File(t, p.KeyPEM))
+	})
+	roll(func(b *proc.Broker, _ string) { b.AddSettings("karst.cluster.tls=require") })
+
+	const port = ":19094" // each broker has a loopback address of its own
+	var seeds []string
+	roll(func(b *proc.Broker, host string) {
+		p := issue(clientCA, host)
+		b.AddSettings("ssl.keystore.location=" + certstest.File(t, p.KeyPEM+p.CertPEM))
+		b.Listeners, seeds = "PLAINTEXT://"+b.Addr+",SASL_SSL://"+host+port, append(seeds, host+port)
+	})
+	user := kadm.UpsertSCRAM{User: "app", Password: "secret", Mechanism: kadm.ScramSha512, Iterations: 4096}
+	if altered, err := kadm.NewClient(cl).AlterUserSCRAMs(within(t), nil, []kadm.UpsertSCRAM{user}); err != nil || !altered.Ok() {
+		t.Fatal(altered, err)
+	}
+	login := []kgo.Opt{kgo.DialTLSConfig(&tls.Config{RootCAs: clientCA.Pool()}), kgo.SASL(scram.Auth{User: "app", Pass: "secret"}.AsSha512Mechanism())}
+	for _, seed := range seeds {
+		cl := client(t, seed, login...)
+		testkit.Eventually(t, seed+" knows the user", func() bool { return cl.Ping(within(t)) == nil })
+	}
+	cl.Close()
+	d.Verify(c.Bootstrap()[0])
+	d.RequireNoErrors()
+	read(d.Acknowledged())
+
+	login = append(login, kgo.SeedBrokers(seeds...))
+	d, read = drive(t, c, "secure", 3, 300, login...), followInGroup(t, "secure", login...)
+	cl = client(t, "", login...)
+	roll(func(b *proc.Broker, host string) { b.Listeners = "SASL_SSL://" + host + port })
+	d.Verify(seeds[0])
+	d.RequireNoErrors()
+	read(d.Acknowledged())
+	if client(t, seeds[0]).Ping(within(t)) == nil {
+		t.Error("a client without TLS is served")
+	}
+}
+
+// allInSync reports whether each of three brokers sees every partition with a full ISR.
+func allInSync(t *testing.T, cl *kgo.Client) bool {
+	for id := range 3 {
+		resp, err := kmsg.NewPtrMetadataRequest().RequestWith(within(t), cl.Broker(id+1))
+		if err != nil {
+			return false
+		}
+		for _, topic := range resp.Topics {
+			if slices.ContainsFunc(topic.Partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return len(p.ISR) < 3 }) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// followInGroup reads a topic in the background. The result waits for n different records and ends the consumer.
+func followInGroup(t *testing.T, topic string, opts ...kgo.Opt) func(n int) {
+	cl := client(t, "", append([]kgo.Opt{kgo.ConsumerGroup(topic), kgo.ConsumeTopics(topic), kgo.FetchMaxWait(200 * time.Millisecond)}, opts...)...)
+	ctx, cancel := context.WithCancel(t.Context())
+	var count atomic.Int64
+	var reading sync.WaitGroup
+	reading.Go(func() {
+		seen := map[string]bool{}
+		for ctx.Err() == nil {
+			cl.PollFetches(ctx).EachRecord(func(r *kgo.Record) { seen[string(r.Value)] = true })
+			count.Store(int64(len(seen)))
+		}
+	})
+	t.Cleanup(reading.Wait)
+	return func(n int) {
+		t.Helper()
+		testkit.Eventually(t, "the group has read "+topic, func() bool { return count.Load() == int64(n) })
+		cancel()
+		cl.Close()
+	}
+}

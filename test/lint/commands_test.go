@@ -1,0 +1,130 @@
+package lint
+
+import (
+	"go/ast"
+	"go/token"
+	"go/types"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+var (
+	// openCommand matches a text that ends within a command: one in backquotes, or one of kctl up to
+	// the next punctuation.
+	openCommand = regexp.MustCompile("(`(kctl|kafka-[a-z-]+|chmod|chown|sudo|rm|mv|cp|curl|docker) [^`]*" +
+		"|(^|[ (\n])kctl [a-z%]([^`;:,()\n]|[:,][^ `])*)$")
+	formatVerb = regexp.MustCompile(`%[-+# 0-9.]*(?:\[(\d+)\])?([a-zA-Z%])`)
+)
+
+// Tenants choose names, and administrators paste the commands that Karst prints. So each text that
+// is put into a command comes from humanize.ShellQuote, or is the name of a humanize.Command.
+// quotingExceptions has the exceptions.
+func TestNamesInPrintedCommandsAreQuoted(t *testing.T) {
+	for _, s := range sources(t) {
+		if covers("test/...", s.pkg) {
+			continue
+		}
+		bare := map[ast.Expr]bool{}
+		for n := range ast.Preorder(s.file) {
+			for _, e := range interpolatedInCommands(n) {
+				bare[e] = !isQuoted(e) && !slices.Contains(quotingExceptions[s.path], types.ExprString(e))
+			}
+		}
+		for e, wrong := range bare {
+			if wrong {
+				t.Errorf("%s: quote %s with humanize.ShellWord", s.fset.Position(e.Pos()), types.ExprString(e))
+			}
+		}
+	}
+}
+
+func endsInCommand(text string) bool {
+	return (strings.Contains(text, "kctl ") || strings.Contains(text, "`")) && openCommand.MatchString(text)
+}
+
+func isQuoted(e ast.Expr) bool {
+	call, ok := e.(*ast.CallExpr)
+	return ok && slices.Contains(quotingFuncs, types.ExprString(call.Fun))
+}
+
+// interpolatedInCommands returns the texts that a sum or a call with a format puts into a command.
+func interpolatedInCommands(n ast.Node) (values []ast.Expr) {
+	if sum, ok := n.(*ast.BinaryExpr); ok && sum.Op == token.ADD {
+		if _, literal := sum.Y.(*ast.BasicLit); !literal && endsInCommand(concatenatedText(sum.X)) {
+			return []ast.Expr{sum.Y}
+		}
+	}
+	call, ok := n.(*ast.CallExpr)
+	if !ok {
+		return nil
+	}
+	for i, arg := range call.Args {
+		format, next := concatenatedText(arg), 0
+		for _, at := range formatVerb.FindAllStringSubmatchIndex(format, -1) {
+			verb := format[at[4]:at[5]]
+			if at[2] >= 0 {
+				next, _ = strconv.Atoi(format[at[2]:at[3]]) // they are digits
+			} else if verb != "%" {
+				next++
+			}
+			isName := next == 1 && types.ExprString(call.Fun) == "humanize.Command"
+			if strings.Contains("sqv", verb) && !isName && i+next < len(call.Args) && endsInCommand(format[:at[0]]) {
+				values = append(values, call.Args[i+next])
+			}
+		}
+	}
+	return values
+}
+
+// concatenatedText joins the literals of a sum of texts, with an x for every other term.
+func concatenatedText(e ast.Expr) string {
+	switch e := e.(type) {
+	case *ast.BinaryExpr:
+		return concatenatedText(e.X) + concatenatedText(e.Y)
+	case *ast.BasicLit:
+		text, _ := strconv.Unquote(e.Value) // a number has none
+		return text
+	}
+	return "x"
+}
+
+// quotingFuncs are the functions whose results a shell can take as they are.
+var quotingFuncs = []string{"humanize.ShellWord", "humanize.Command", "humanize.IDs", "onlyTopic", "directoryOf", "exactACLName"}
+
+// quotingExceptions has, for each file, what is no name: words of the program itself, and lists whose names
+// are quoted already.
+var quotingExceptions = map[string][]string{
+	"cmd/kctl/internal/admin/login_classes.go":   {`strings.Join(classes, " or ")`},
+	"cmd/kctl/internal/admin/tls.go":             {"used"},
+	"cmd/kctl/internal/clustercmd/rotate.go":     {"step", "what"},
+	"cmd/kctl/internal/cmdline/command_hints.go": {"strings.Join(commands, \"` or `kctl \")"},
+	"cmd/kctl/internal/cmdline/validate.go":      {"name"},
+	"cmd/kctl/internal/groupcmd/share.go":        {"a", "c.Name"},
+	"cmd/kctl/internal/metricscmd/metrics.go":    {"file", "name"},
+	"cmd/kctl/internal/securitycmd/token.go":     {"c.Command.Name"},
+	"internal/console/mirror_forms.go":           {"c.action"},
+	"internal/mirror/freeze.go":                  {"patterns"},
+	"internal/node/notify/alertstate/text.go":    {"f.ID"},
+	"internal/ops/health/accepted.go":            {"id", `strings.Join(slices.Compact(words), " ")`},
+	"internal/ops/health/denials.go":             {"operation", "resource"},
+	"internal/mirror/missing.go":                 {"flags"},
+	"internal/mirror/missing_access.go": {
+		"b.Operation", "principal", "resourceFlag(b.Type, name)", "strings.ToLower(b.Permission.String())", "why.operations",
+	},
+	"internal/mirror/offsets.go":                  {"noun"},
+	"internal/mirror/adoption_retention.go":       {`strings.Join(flags, " ")`},
+	"internal/mirror/topic_settings_end.go":       {`strings.Join(flags, " ")`},
+	"internal/node/kafkaimport/plan_retention.go": {`strings.Join(settings, " -c ")`},
+	"internal/ops/groupops/share_start.go":        {"flags"},
+	"internal/ops/health/disks_advice.go":         {"flags", "names"},
+	"internal/ops/health/merge_findings.go":       {"first.ID", "m[2]", "m[4]", "m[5]", "targetMark"},
+	"internal/ops/health/logs.go":                 {"flags[topic]", "kind", "v.Set"},
+	"internal/ops/health/data_loss.go":            {"metadataLog"},
+	"internal/ops/health/mirror_acls.go":          {"resource", "strings.ToLower(b.Operation)", "strings.ToLower(b.Permission)"},
+	"internal/ops/health/security.go":             {"allHosts"},
+	"internal/ops/health/stray_logs.go":           {"flag", "words"},
+	"internal/ops/health/transactions.go":         {"where"},
+}

@@ -1,0 +1,155 @@
+//go:build virtualclock
+
+package scenario
+
+import (
+	"cmp"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/node/notify/alertstate"
+	"github.com/karstlog/karst/test/internal/check"
+	"github.com/karstlog/karst/test/internal/testcluster"
+	"github.com/karstlog/karst/test/internal/workload"
+)
+
+// A month with every heartbeat would take hours to compute. So it passes in steps: the applications
+// and the operator do what is due, the wall clocks leap, and the cluster runs for a moment. Timers do
+// not leap, so the intervals of what must happen each day are shorter than by default.
+const (
+	day  = 24 * time.Hour
+	week = 7 * day
+	// A leap of more than an hour would be taken for a wrong clock.
+	stepsPerDay = 25
+	// The brokers compare their clocks once in this time.
+	stepTime = 2 * time.Second
+	// Clients notice new partitions within this time.
+	metadataAge = 20 * time.Second
+)
+
+var shortCleanupIntervals = testcluster.Set("log.retention.check.interval.ms=20000", "offsets.retention.check.interval.ms=20000")
+
+type month struct {
+	*scenario
+	rng            *rand.Rand
+	schedule       [30 * stepsPerDay][]func()
+	atEnd          []func()
+	retentionModel *retentionModel
+	producer       *workload.Producer
+	direct         *kgo.Client // for records that no application is owed
+}
+
+// In a month without any accident, every reader that keeps up gets every record, nothing deleted
+// returns, what has expired goes, no client is refused for long, and the chat stays quiet.
+func TestMonthOfNormalOperationLosesNoRecord(t *testing.T) {
+	eachSeed(t, *months, func(t *testing.T, rng *rand.Rand) {
+		m := &month{scenario: startScenario(t, 3, shortCleanupIntervals, nearlyFullDisk), rng: rng}
+		m.retentionModel = &retentionModel{scenario: m.scenario, topics: map[string][]*check.Retention{}}
+		m.load.Options = append(m.load.Options, kgo.WithHooks(m.retentionModel), kgo.MetadataMaxAge(metadataAge))
+		m.producer, m.direct = m.load.NewProducer(t.Context(), m.load.NewProcess()), m.load.Client()
+		t.Cleanup(m.direct.Close)
+		for _, plan := range []func(){
+			m.orders, m.service, m.sink, m.report, m.abandonedGroup, m.invoices, m.prices, m.payments, m.queue,
+			m.dormantGroup, m.profiles, m.backfills, m.snapshots, m.trims, m.planBrokerEvents,
+		} {
+			plan()
+		}
+		m.every(day, day, m.retentionModel.checkAll)
+		for _, due := range m.schedule {
+			m.run(due)
+			m.AdvanceWallClock(day/stepsPerDay - stepTime)
+			time.Sleep(stepTime)
+		}
+		m.run(m.atEnd)
+		m.retentionModel.checkAll()
+		m.load.RequireNoErrors()
+		m.finish(10 * time.Second)
+		m.checkWebhook()
+		h := m.history()
+		workload.ReportAnomalies(t, slices.Concat(check.Durability(h, check.DurabilityOptions{}), check.Order(h)))
+		workload.ReportAnomalies(t, check.Illegal(check.Transactions(h)))
+	})
+}
+
+func (m *month) run(actions []func()) {
+	for _, do := range actions {
+		do()
+		if m.T.Failed() {
+			m.logf("the month ends early")
+			m.T.FailNow()
+		}
+	}
+}
+
+// steps draws a time, as a number of steps.
+func (m *month) steps(least, most time.Duration) int {
+	return max(1, int((least+time.Duration(m.rng.Int64N(int64(most-least)+1)))/(day/stepsPerDay)))
+}
+
+// once plans an action between two times of the month.
+func (m *month) once(from, to time.Duration, do func()) {
+	at := m.steps(from, to)
+	m.schedule[at] = append(m.schedule[at], do)
+}
+
+// every plans an action again and again, each time after a pause between least and most.
+func (m *month) every(least, most time.Duration, do func()) {
+	for at := m.steps(least, most); at < len(m.schedule); at += m.steps(least, most) {
+		m.schedule[at] = append(m.schedule[at], do)
+	}
+}
+
+// trackCommitGaps returns a function to call after each commit of a group that commits rarely. A pause that is
+// twice as long as any before may be told, since nobody can tell it from the group's death.
+func (m *month) trackCommitGaps(group string) (committed func()) {
+	var longest time.Duration
+	var from, fromWall time.Time
+	committed = func() {
+		gap := m.Wall().Sub(cmp.Or(fromWall, m.Wall()))
+		if gap > 2*longest {
+			noticed := m.Wall().Add(day) // a later finding is about the next pause
+			matches := func(f alertstate.Finding) bool { return f.Group == group && f.Since.Before(noticed) }
+			m.incidents = append(m.incidents,
+				&incident{name: "a long pause of " + group, matches: matches, from: from, to: time.Now()})
+		}
+		from, fromWall, longest = time.Now(), m.Wall(), max(longest, gap)
+	}
+	m.atEnd = append(m.atEnd, committed)
+	return committed
+}
+
+// write sends a record to each partition of a topic.
+func (m *month) write(topic string) {
+	m.T.Helper()
+	m.Must(m.tryWrite(topic))
+}
+
+func (m *month) tryWrite(topics ...string) error {
+	var records []*kgo.Record
+	for _, topic := range topics {
+		for p := range m.retentionModel.partitions(topic) {
+			records = append(records, &kgo.Record{Topic: topic, Partition: p})
+		}
+	}
+	timeout := time.AfterFunc(time.Minute, m.producer.Close) // nothing else ends the retries of a batch
+	defer timeout.Stop()
+	return m.producer.Write(m.T.Context(), records...)
+}
+
+// history has all that any application has read in place of the final logs, most of which are gone.
+func (m *month) history() check.History {
+	h := m.load.History()
+	h.Final = workload.Logs{}
+	for _, x := range h.Reads {
+		h.Final[x.Partition] = append(h.Final[x.Partition], check.Entry{Offset: x.Offset, Value: x.Value, Epoch: -1})
+	}
+	for p, log := range h.Final {
+		slices.SortFunc(log, func(a, b check.Entry) int { return cmp.Compare(a.Offset, b.Offset) })
+		h.Final[p] = slices.Compact(log)
+	}
+	return h
+}

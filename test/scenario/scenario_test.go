@@ -1,0 +1,129 @@
+//go:build virtualclock
+
+package scenario
+
+import (
+	"encoding/json"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/node/notify/alertstate"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/check"
+	"github.com/karstlog/karst/test/internal/testcluster"
+	"github.com/karstlog/karst/test/internal/workload"
+)
+
+var (
+	first  = flag.Uint64("first", 1, "the first seed")
+	months = flag.Uint64("months", 1, "how many ordinary months")
+	faults = flag.Uint64("faults", 1, "how many stories with faults")
+	logs   = flag.Bool("logs", false, "show the brokers' logs")
+)
+
+// scenario is a cluster with its webhook, and the history of its clients.
+type scenario struct {
+	testcluster.Cluster
+	load      *workload.Load
+	apps      []*app
+	incidents []*incident // of which the webhook may be told
+
+	mu       sync.Mutex
+	received []webhookMessage // to the webhook
+}
+
+func eachSeed(t *testing.T, n uint64, runSeed func(*testing.T, *rand.Rand)) {
+	for seed := *first; seed < *first+n; seed++ {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			testcluster.RunInBubble(t, func(t *testing.T) { runSeed(t, rand.New(rand.NewPCG(seed, 0))) })
+		})
+	}
+}
+
+func startScenario(t *testing.T, brokers int, opts ...testcluster.Option) *scenario {
+	s := &scenario{}
+	s.Cluster = testcluster.Start(t, brokers, testcluster.Webhook(s), testcluster.Logs(brokerLog{t}), testcluster.Combine(opts...))
+	s.load = workload.New(t, s.Addresses(), append(s.DialOptions(), kgo.MetadataMinAge(250*time.Millisecond),
+		kgo.RetryBackoffFn(func(int) time.Duration { return 250 * time.Millisecond }))...)
+	return s
+}
+
+// brokerLog fails the test if a follower finds that its leader has lost records.
+type brokerLog struct{ t *testing.T }
+
+func (l brokerLog) Write(line []byte) (int, error) {
+	if testkit.IsDataLossLogLine(string(line)) {
+		l.t.Errorf("%s", line)
+	} else if *logs {
+		return l.t.Output().Write(line)
+	}
+	return len(line), nil
+}
+
+// ServeHTTP is the webhook.
+func (s *scenario) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	var m alertstate.Message
+	if err := json.NewDecoder(r.Body).Decode(&m); err != nil { // its sender may have been killed
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	s.logf("the webhook gets %.200q", m.Text)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.received = append(s.received, webhookMessage{m, time.Now()})
+}
+
+func (s *scenario) messages() []webhookMessage {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.received
+}
+
+// logf notes a step with the date, and with the time that anomalies name.
+func (s *scenario) logf(format string, args ...any) {
+	_, _ = fmt.Fprintf(s.T.Output(), "%s %10s  %s\n", s.Wall().UTC().Format("Jan 02 15:04"),
+		s.load.Now().Round(time.Millisecond), fmt.Sprintf(format, args...))
+}
+
+// create leaves the number of replicas, and with it min.insync.replicas, to the brokers.
+func (s *scenario) create(topic string, partitions int32, pairs ...string) {
+	s.T.Helper()
+	configs := map[string]*string{}
+	for name, value := range testcluster.ParseSettings(pairs...) {
+		configs[name] = &value
+	}
+	_, err := s.Admin.CreateTopic(s.Ctx(), partitions, -1, configs, topic)
+	s.Must(err)
+	s.AwaitImage()
+}
+
+// deliveries judges what the applications were given so far.
+func (s *scenario) deliveries() []check.Anomaly {
+	var readers []check.Reader
+	for _, a := range s.apps {
+		readers = append(readers, a.Reader)
+	}
+	return check.Deliveries(s.load.History(), readers...)
+}
+
+// finish gives the applications time for the last records, and stops them. No write may have taken
+// longer than patience.
+func (s *scenario) finish(maxStall time.Duration) {
+	s.T.Helper()
+	s.load.Stop()
+	for end := time.Now().Add(deliveryTimeout); len(s.deliveries()) > 0 && time.Now().Before(end); {
+		time.Sleep(2 * time.Second)
+	}
+	for _, a := range s.apps {
+		a.stop()
+	}
+	workload.ReportAnomalies(s.T, s.deliveries())
+	workload.ReportAnomalies(s.T, check.Liveness(s.load.History(), check.LivenessOptions{Grace: maxStall, MaxLatency: maxStall}))
+}
